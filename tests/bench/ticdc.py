@@ -16,6 +16,7 @@ import signal
 import statistics
 import sys
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from changes import head, row
@@ -29,7 +30,7 @@ CHANGES = [
     "SPLIT TABLE tpcc.stock BETWEEN (1, 1) AND (1, 100000) REGIONS 4; CREATE INDEX by_carrier ON tpcc.orders (o_carrier_id)",
     "CREATE TABLE tpcc.parts (id INT PRIMARY KEY, price INT) PARTITION BY HASH (id) PARTITIONS 8; INSERT INTO tpcc.parts SELECT i_id, i_price FROM tpcc.item LIMIT 20000",
     "CREATE TABLE tpcc.emptied LIKE tpcc.district; INSERT INTO tpcc.emptied SELECT * FROM tpcc.district; TRUNCATE tpcc.emptied",
-    "SPLIT TABLE tpcc.order_line BY (1, 3), (1, 6); INSERT INTO tpcc.emptied SELECT * FROM tpcc.district; ALTER TABLE tpcc.emptied MODIFY d_next_o_id VARCHAR(12)",
+    "SPLIT TABLE tpcc.order_line BY (1, 3, 0, 0), (1, 6, 0, 0); INSERT INTO tpcc.emptied SELECT * FROM tpcc.district; ALTER TABLE tpcc.emptied MODIFY d_next_o_id VARCHAR(12)",
 ]
 
 
@@ -79,7 +80,9 @@ class Capture(contextlib.ExitStack):
 
 def start_downstream(cluster: Cluster, binary: str) -> None:
     addresses = ["--host", HOST, "-P", cluster.sql_port, "--report-status=false", "--socket", "tidb.sock"]
-    cluster.start("tidb", binary, "--store=unistore", "--path=data", "--temp-dir", cluster.folder / "tidb", "-L", "warn", *addresses)
+    # With a relative path, the data would go to a folder in /tmp, and stay there.
+    files = [f"--path={cluster.folder}/data", f"--temp-dir={cluster.folder}/tidb"]
+    cluster.start("tidb", binary, "--store=unistore", "-L", "warn", *files, *addresses)
     cluster.wait_until("the downstream accepts connections", lambda: accepts(cluster.sql_port))
     cluster.sql("SET GLOBAL tidb_enable_auto_analyze = OFF; SET GLOBAL tidb_ddl_enable_fast_reorg = OFF")
 
@@ -113,7 +116,11 @@ def check_copy(site: Site) -> None:
             site.join_node()
             disturb(site, capture)
             capture.catch_up()
-            expected, actual = site.digests(), downstream.digests()
+            with ThreadPoolExecutor() as pool:
+                expected, actual = pool.map(Site.digests, [site, downstream])
+            # TiCDC leaves out tables without a primary key.
+            del expected["history"]
+            actual.pop("history", None)
             if actual != expected:
                 raise SystemExit(f"the tables differ:\n{expected}\n{actual}")
             rows = sum(int(it.split()[0]) for it in actual.values())
