@@ -2,7 +2,7 @@
 use super::regions::{self, Lookup};
 use super::reports::{Report, date, schedule};
 use super::request::invalid;
-use super::{members, splits, stores};
+use super::{members, processes, splits};
 use crate::call::Call;
 use crate::proto::pdpb::ScatterRegionRequest;
 use crate::view;
@@ -255,11 +255,16 @@ pub(super) async fn move_pd_leader(call: &Call, name: Option<&str>) -> Result<()
     if is_wanted(cluster.pd_leader) {
         return Ok(());
     }
-    let route = regions::route_by_id(call, SYSTEM_REGION.get()).await?;
-    let route = route.ok_or_else(|| Status::unavailable("PD's own Region has not reported yet"))?;
+    let route = loop {
+        match regions::route_by_id(call, SYSTEM_REGION.get()).await? {
+            Some(route) if route.leader.is_some() => break route,
+            _ => call.pause("a report of PD's own Region").await?,
+        }
+    };
+    let running = processes::running_nodes(call, &cluster).await;
     let can_lead = |peer: &&Peer| {
         let store = cluster.stores.iter().find(|it| it.info.id == peer.store);
-        store.is_some_and(|it| is_wanted(it.info.node) && stores::is_reporting(call, it))
+        store.is_some_and(|it| is_wanted(it.info.node) && running.contains(&it.info.node))
             && peer.role == PeerRole::Voter
             && !route.down.contains(&peer.id)
     };

@@ -1,9 +1,9 @@
-//! When the nodes' processes started, and what they may use.
+//! Whether the nodes' processes run, when they started, and what they may use.
 use super::{VERSION, members, stores};
 use crate::call::Call;
 use futures::future::join_all;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tonic::Status;
 use troupe_actors::runtime::observe::history::{Grid, NodeHistory};
@@ -15,6 +15,8 @@ use troupe_types::{Moment, NodeId};
 const MAX_AGE: Duration = Duration::from_secs(5);
 /// How long a node may hold up a list of Stores.
 const PATIENCE: Duration = Duration::from_millis(500);
+/// How long a node has to show that it runs.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Estimates this close belong to the same start. BR takes any change for a restart.
 const TOLERANCE_SECONDS: u64 = 2;
 const WITHOUT_SAMPLES: Query = Query::History(Grid { age_ms: 0, step_ms: 0, points: 0 });
@@ -54,6 +56,25 @@ async fn ask(call: &Call, cluster: &ClusterView, node: &NodeInfo) -> Option<(Nod
         return None;
     };
     Some((node.id, start_of(call, &history)))
+}
+
+async fn responds(call: &Call, node: &NodeInfo) -> bool {
+    let deadline = call.options.deadline.min(call.shared().env().now().after(PROBE_TIMEOUT));
+    node.id == call.shared().parts.node
+        || node.supports().allows(Feature::NodeHistory)
+            && call.service().inspect(node.id, WITHOUT_SAMPLES, deadline).await.is_ok()
+}
+
+/// Returns the nodes with a Store that reports to PD. A new leader of PD has no reports yet, so
+/// the nodes that it has not heard from are asked.
+pub(super) async fn running_nodes(call: &Call, cluster: &ClusterView) -> BTreeSet<NodeId> {
+    let check = async |node: &NodeInfo| {
+        let own = || cluster.stores.iter().filter(|it| it.info.node == node.id);
+        let is_running = own().any(|it| stores::is_reporting(call, it))
+            || own().any(|it| it.silent_ms.is_none()) && responds(call, node).await;
+        is_running.then_some(node.id)
+    };
+    join_all(cluster.nodes.iter().map(check)).await.into_iter().flatten().collect()
 }
 
 /// Returns the start times that are known. A node that does not respond keeps its last one.

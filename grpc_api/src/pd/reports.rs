@@ -1,12 +1,12 @@
 //! The JSON about the cluster that PD's HTTP paths return, with the fields that Troupe has a value for.
-use super::members;
 use super::region_reports::mebibytes;
 use super::stores::is_reporting;
+use super::{members, processes};
 use crate::call::Call;
 use crate::proto::keyspacepb::KeyspaceMeta;
 use crate::proto::pdpb::Member;
 use serde_json::{Value, json};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
 use tonic::Status;
 use troupe_actors::client::kv_service::ServiceError;
@@ -97,11 +97,9 @@ pub(super) async fn all_members(call: &Call) -> Report {
     )
 }
 
-/// A node is healthy while one of its Stores reports to PD.
 pub(super) async fn health(call: &Call) -> Report {
     let cluster = members::cluster(call).await?;
-    let reporting = cluster.stores.iter().filter(|it| is_reporting(call, it));
-    let healthy = BTreeSet::from_iter(reporting.map(|it| it.info.node));
+    let healthy = processes::running_nodes(call, &cluster).await;
     let all = cluster.nodes.iter().map(|node| {
         let mut entry = member(members::member(call, node));
         entry["health"] = healthy.contains(&node.id).into();

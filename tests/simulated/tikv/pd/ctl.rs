@@ -515,7 +515,9 @@ fn pd_is_handed_to_a_named_member() {
         for name in ["node-2", "node-3", "node-3"] {
             wire.ctl("POST", &format!("leader/transfer/{name}"), Value::Null).await;
             assert_eq!(wire.pd_report("leader").await["name"], name);
-            wire.until_reported("regions/check/miss-peer", |_| true).await;
+            // The Stores have not reported to the new leader yet.
+            let health = wire.pd_report("health").await;
+            assert!(health.as_array().unwrap().iter().all(|it| it["health"] == true), "{health}");
         }
         wire.ctl_refused("POST", "leader/transfer/node-9", Value::Null, "voter of PD").await;
     });
