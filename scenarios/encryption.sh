@@ -124,6 +124,9 @@ refuses "no master key is configured"
 refuses "needs the master key with id $(id_of new.key)" --set encryption.master-key-file=old.key
 mv data-1/encryption-keys .
 refuses "encryption-keys is missing or damaged" "${FILE[@]}"
+mv data-1/kv/CURRENT .
+refuses "encryption-keys is missing or damaged" "${FILE[@]}"
+mv CURRENT data-1/kv
 mv encryption-keys data-1
 before=$(contents data-1)
 fails_with "TROUPE__ENCRYPTION__MASTER_KEY_FILE" data verify --data data-1

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use troupe_actors::runtime::env::Clock;
 use troupe_actors::runtime::real_env::SystemClock;
 use troupe_actors::transport::tls::authority;
-use troupe_storage::encryption::{Encryption, KeySource, is_encrypted};
+use troupe_storage::encryption::{Encryption, KEYS_FILE, KeyError, KeySource, is_encrypted};
 use troupe_types::pd::access::Authority;
 
 mod keeper;
@@ -27,6 +27,13 @@ impl BootConfig {
         let Some((source, masters)) = source.zip(masters) else { return Ok(self) };
         if !self.keys.iter().all(Encryption::is_on) {
             source.confirm(&masters)?;
+        }
+        // Unlocking looks only at the manifest, which may be lost as well.
+        let has_lost_keys = |(folder, keys): &(&PathBuf, &Encryption)| {
+            !keys.is_on() && keys.usage(folder).earlier_key_bytes > 0
+        };
+        if let Some((folder, _)) = folders.iter().zip(&self.keys).find(has_lost_keys) {
+            return Err(KeyError::Lost(folder.join(KEYS_FILE)).into());
         }
         for (folder, keys) in folders.iter().zip(&mut self.keys).filter(|(_, it)| !it.is_on()) {
             files::create_folder(folder)
