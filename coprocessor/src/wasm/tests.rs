@@ -136,7 +136,8 @@ fn a_module_must_follow_the_interface() {
 fn unmetered_instructions_are_rejected() {
     for name in ["memory.init 0", "table.init 0", "table.copy", "table.fill 0", "table.grow 0"] {
         let declarations = "(table 1 funcref) (elem (i32.const 0)) (data (i32.const 0))";
-        assert_rejected(&text(declarations, &format!("unreachable {name}")), "not enabled");
+        let reason = if name == "memory.init 0" { "bulk-memory proposal" } else { "not enabled" };
+        assert_rejected(&text(declarations, &format!("unreachable {name}")), reason);
     }
     // The counter that metering adds is out of the module's reach.
     assert_rejected(&text("", "(drop (local.get 2))"), "unknown local");

@@ -88,7 +88,9 @@ async fn incomplete_headers_time_out() {
     let mut client = Client::connect(&server);
     client.get("/livez");
     client.0.write_all(b"G").unwrap();
-    assert_eq!(client.0.read(&mut [0]).unwrap(), 0);
+    // Either actix's timer, which responds, or ours may come first.
+    let rest = std::io::read_to_string(&client.0).unwrap();
+    assert!(rest.is_empty() || rest.starts_with("HTTP/1.1 408"), "{rest}");
     server.stop(true).await;
 }
 
