@@ -3,7 +3,8 @@ use super::{VERSION, processes, refusal};
 use crate::call::Call;
 use crate::proto::metapb;
 use crate::proto::pdpb::*;
-use std::collections::BTreeMap;
+use futures::future::join;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tonic::Status;
 use troupe_actors::client::kv_service::ServiceError;
@@ -80,7 +81,9 @@ pub(super) async fn cluster_config(
 }
 
 pub(super) async fn stores(call: &Call, view: &ClusterView) -> Vec<metapb::Store> {
-    let all = stores_at_grpc_ports(call, view, &processes::start_times(call, view).await);
+    let (start_times, killed) =
+        join(processes::start_times(call, view), processes::killed_nodes(call, view)).await;
+    let all = stores_at_grpc_ports(call, view, &start_times, &killed);
     all.into_iter().map(|it| at_callers_port(call, it)).collect()
 }
 
@@ -95,6 +98,7 @@ fn stores_at_grpc_ports(
     call: &Call,
     view: &ClusterView,
     start_times: &BTreeMap<NodeId, u64>,
+    killed: &BTreeSet<NodeId>,
 ) -> Vec<metapb::Store> {
     let nodes = BTreeMap::from_iter(view.nodes.iter().map(|node| (node.id, node)));
     let silent_after_ms = to_millis(call.shared().parts.config.pd.store_silent_after);
@@ -109,7 +113,7 @@ fn stores_at_grpc_ports(
         let now_ms = call.service().cluster_time().get();
         let heard_at_ms = store.silent_ms.map_or(1, |ago| now_ms.saturating_sub(ago));
         // A restore ends with one call to each Store that has a status address, and fails if that does.
-        let is_gone = call.service().has_hung_up(store.info.node)
+        let is_gone = killed.contains(&store.info.node)
             || store.silent_ms.is_some_and(|ms| ms >= silent_after_ms);
         let status_address = if is_gone { String::new() } else { address.clone() };
         Some(metapb::Store {
@@ -150,8 +154,9 @@ pub(super) async fn store(
     };
     let mut store = find(&recent.lock());
     if store.is_none() {
-        // Requests wait for this answer, so it does without the start times.
-        let fresh = (now, stores_at_grpc_ports(call, &cluster(call).await?, &BTreeMap::new()));
+        // Requests wait for this answer, so it asks no other node.
+        let view = cluster(call).await?;
+        let fresh = (now, stores_at_grpc_ports(call, &view, &BTreeMap::new(), &BTreeSet::new()));
         store = find(&fresh);
         *recent.lock() = fresh;
     }

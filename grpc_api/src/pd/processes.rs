@@ -77,6 +77,19 @@ pub(super) async fn running_nodes(call: &Call, cluster: &ClusterView) -> BTreeSe
     join_all(cluster.nodes.iter().map(check)).await.into_iter().flatten().collect()
 }
 
+/// Returns the nodes that have been killed, but that PD has not yet found silent.
+///
+/// A node that has hung up may be alive: after its greeting, it connects only if it has something to send.
+pub(super) async fn killed_nodes(call: &Call, cluster: &ClusterView) -> BTreeSet<NodeId> {
+    let heard = cluster.stores.iter().filter(|it| !stores::has_gone_silent(call, it));
+    let heard = BTreeSet::from_iter(heard.map(|it| it.info.node));
+    let check = async |node: &NodeInfo| {
+        let is_suspect = heard.contains(&node.id) && call.service().has_hung_up(node.id);
+        (is_suspect && !responds(call, node).await).then_some(node.id)
+    };
+    join_all(cluster.nodes.iter().map(check)).await.into_iter().flatten().collect()
+}
+
 /// Returns the start times that are known. A node that does not respond keeps its last one.
 pub(super) async fn start_times(call: &Call, cluster: &ClusterView) -> BTreeMap<NodeId, u64> {
     let (env, mut times) = (call.shared().env(), call.shared().pd.start_times.lock().await);

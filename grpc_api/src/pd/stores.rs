@@ -35,7 +35,7 @@ pub(super) fn is_reporting(call: &Call, store: &StoreView) -> bool {
     store.silent_ms.is_some_and(|ms| ms < limit_ms)
 }
 
-fn has_gone_silent(call: &Call, store: &StoreView) -> bool {
+pub(super) fn has_gone_silent(call: &Call, store: &StoreView) -> bool {
     store.silent_ms.is_some() && !is_reporting(call, store)
 }
 
@@ -65,9 +65,7 @@ fn describe(call: &Call, store: &metapb::Store, view: &StoreView, score: &StoreS
         StoreState::Up if score.is_down => "Down",
         StoreState::Up if has_gone_silent(call, view) => "Disconnected",
         // It died before this leader of PD began.
-        StoreState::Up
-            if view.silent_ms.is_none() && call.service().has_hung_up(view.info.node) =>
-        {
+        StoreState::Up if view.silent_ms.is_none() && store.status_address.is_empty() => {
             "Disconnected"
         }
         _ => state.as_str_name(),

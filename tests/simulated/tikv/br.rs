@@ -14,6 +14,7 @@ use troupe_grpc_api::proto::import_sstpb::{
     DownloadRequest, DownloadRequestType, DownloadResponse, IngestRequest, IngestResponse,
     RewriteRule, SpeedLimit, SstMeta,
 };
+use troupe_grpc_api::proto::pdpb::GetAllStoresResponse;
 use troupe_types::txn::session::{OneShot, TxnOp};
 
 const BACKUP: &str = "/backup.Backup/backup";
@@ -339,5 +340,28 @@ fn a_backup_that_cannot_succeed_makes_br_give_up() {
                 Code::PermissionDenied
             );
         }
+    });
+}
+
+/// `br log start` needs the status address of each live Store, and a restore that of no dead one.
+#[test]
+fn a_node_without_a_connection_keeps_its_status_address_until_it_dies() {
+    with_br(TikvApi::V1Txn, async |wire| {
+        let other = wire.world.ids().into_iter().rfind(|it| *it != N1).unwrap();
+        // So it is after a greeting, until that node has something to send.
+        wire.world.with_node(N1, |node| {
+            let known = node.directory.load().to_list();
+            let (info, stores) = known.into_iter().find(|it| it.0.id == other).unwrap();
+            drop(node.directory.meet(info, stores));
+        });
+        let without_address = async || {
+            let all: GetAllStoresResponse =
+                wire.call(N1, "/pdpb.PD/GetAllStores", &()).await.unwrap();
+            all.stores.iter().filter(|it| it.status_address.is_empty()).count()
+        };
+        assert_eq!(without_address().await, 0);
+        wire.world.crash(other, 0);
+        sleep(8 * SECOND).await;
+        assert_eq!(without_address().await, 1);
     });
 }
