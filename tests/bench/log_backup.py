@@ -134,6 +134,8 @@ def cost(site: Site) -> None:
     for is_logged, runs in results.items():
         rates, times = zip(*runs, strict=True)
         row("on" if is_logged else "off", f"{statistics.median(rates):.1f}", f"{statistics.median(times):.1f} [{min(times):.1f}..{max(times):.1f}]")
+    off, on = (statistics.median(cpu for _, cpu in results[it]) for it in (False, True))
+    print(f"\nThe log backup changes the nodes' CPU time by {on / off - 1:+.1%}.", flush=True)
 
 
 def disturb(site: Site) -> int:
