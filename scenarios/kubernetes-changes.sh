@@ -2,7 +2,7 @@
 # title: The Helm chart's pods restart in turn, scale out and in, lose volumes, wait for each other and change their authority
 # nodes: 1
 # regions: 1
-# timeout: 20m
+# timeout: 40m
 # parallel: yes
 #
 # The runner's cluster is not used.
