@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { after, before, describe, test } from "node:test";
 import { columns, excuse, flaws, heading, open, show } from "./browser.js";
 import { Cluster, until } from "./cluster.js";
+import { call, message } from "./grpc.js";
 
 const HOSTILE = "<img src=x onerror=alert(1)>";
 
@@ -46,6 +47,27 @@ describe("a cluster with a past", () => {
     await assertShowsAsText(page);
     // The details of the job may have been requested just after it was deleted.
     excuse("status of 404");
+  });
+
+  test("a changefeed shows its lag, is a problem once it is far behind, and cannot be changed here", async () => {
+    const save = async (state) => {
+      const hourAgo = Number(BigInt((await cluster.get("/v1/ts")).ts) - (3_600_000n << 18n));
+      const info = JSON.stringify({ "sink-uri": "mysql://root:secret@db:3306/", "start-ts": hourAgo, state });
+      const put = message({ 1: Buffer.from("/tidb/cdc/default/default/changefeed/info/copy"), 2: Buffer.from(info) });
+      assert.notEqual((await call(cluster.nodes[0].grpc, "etcdserverpb.KV/Put", put)).length, 0);
+    };
+    await save("normal");
+    const page = await open(cluster, "overview");
+    await page.locator('[data-kind="job_failing"]', { hasText: "ticdc.copy" }).getByRole("link").click();
+    await page.getByText(/minutes behind; check that TiCDC is running/).first().waitFor();
+    await page.getByText("mysql://db:3306").first().waitFor();
+    assert.match((await columns(page, "Name", "Lag")).join(), /^ticdc\.copy \| 6\d min$/);
+    assert.equal(await page.getByRole("button", { name: /^(Pause|Delete) / }).count(), 0);
+    assert.deepEqual(await flaws(page), []);
+    assert.equal((await cluster.request("POST", "/v1/jobs/ticdc.copy/pause")).code, "JOB_CONFLICT");
+    assert.equal((await cluster.request("DELETE", "/v1/jobs/ticdc.copy")).code, "JOB_CONFLICT");
+    await save("removed");
+    await page.getByText("There are no jobs").waitFor();
   });
 
   test("an index shows its definition, and can be dropped", async () => {

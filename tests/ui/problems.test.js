@@ -4,35 +4,18 @@ import { execFile, execFileSync } from "node:child_process";
 import { once } from "node:events";
 import fs from "node:fs";
 import http from "node:http";
-import http2 from "node:http2";
 import os from "node:os";
 import path from "node:path";
 import { after, before, describe, test } from "node:test";
 import { flaws, heading, open, picture } from "./browser.js";
 import { Cluster, until } from "./cluster.js";
+import { call, message } from "./grpc.js";
 
 /** No file of a bundle may contain "SECRET". */
 const HOSTILE = "<img src=x onerror=alert(1)>SECRET";
 
-/** Encodes a protobuf message from its fields by number. Numbers become varints, and buffers stay as they are. */
-function message(fields) {
-  const varint = (n) => (n < 128n ? [Number(n)] : [Number(n & 127n) | 128, ...varint(n >> 7n)]);
-  return Buffer.from(Object.entries(fields).flatMap(([number, value]) => Buffer.isBuffer(value)
-    ? [...varint(BigInt(number) * 8n + 2n), ...varint(BigInt(value.length)), ...value]
-    : [...varint(BigInt(number) * 8n), ...varint(BigInt(value))]));
-}
-
 /** Calls a method of TiKV's protocol, and returns whether it succeeded with an empty response. */
-async function callTikv(address, method, request) {
-  const session = http2.connect(`http://${address}`);
-  const call = session.request({ ":method": "POST", ":path": `/tikvpb.Tikv/${method}`, "content-type": "application/grpc", te: "trailers" });
-  const prefix = Buffer.alloc(5);
-  prefix.writeUInt32BE(request.length, 1);
-  call.end(Buffer.concat([prefix, request]));
-  const response = Buffer.concat(await call.toArray());
-  session.close();
-  return response.equals(Buffer.alloc(5));
-}
+const callTikv = async (address, method, request) => (await call(address, `tikvpb.Tikv/${method}`, request)).equals(Buffer.alloc(5));
 
 describe("a cluster with problems", () => {
   const cluster = new Cluster();
