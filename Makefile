@@ -59,7 +59,7 @@ SEARCHES := mutants:: leases::planted::
 FEW_SEEDS := SIM_SEEDS=4 LEASE_SEEDS=200 MODEL_SEEDS=20 RECOVERY_SEEDS=2
 
 .PHONY: help setup run test test-long test-binaries test-sources test-foreground test-background test-unit test-builds test-simulated test-clients test-tidb test-upgrade test-install dist pgo instructions test-ui check fmt fmt-check lint lint-scripts unit integration mutants scenarios scenario \
-	sim sim-one queries placement bench bench-txn bench-quick bench-split bench-tails bench-sick bench-growth bench-idle bench-query bench-watch bench-backup bench-bulk bench-cores bench-sql bench-ticdc bench-log-backup bench-trace crash replace golden-update deny doctor fuzz supply-chain
+	sim sim-one queries placement bench bench-txn bench-quick bench-split bench-tails bench-sick bench-growth bench-idle bench-query bench-watch bench-backup bench-bulk bench-cores bench-sql bench-ticdc bench-tikv-cdc bench-log-backup bench-trace crash replace golden-update deny doctor fuzz supply-chain
 
 help: ## print this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -283,6 +283,10 @@ bench-log-backup: ## restore a second of TPC-C under faults, and measure the log
 bench-ticdc: ## check TiCDC's copy of TPC-C under faults, and measure its cost: ARGS="--tidb BINARY --ticdc BINARY --go-tpc BINARY"
 	$(RELEASE)
 	python3 -B tests/bench/ticdc.py "$(BENCH_DIR)" --troupe "$(RELEASE_DIR)/troupe" $(ARGS)
+
+bench-tikv-cdc: ## check TiKV-CDC's copy of raw keys under faults: ARGS="--tikv-cdc BINARY"
+	$(RELEASE)
+	python3 -B tests/bench/tikv_cdc.py "$(BENCH_DIR)" --troupe "$(RELEASE_DIR)/troupe" $(ARGS)
 
 bench-trace: ## measure what tracing, the history and a dashboard cost, against a second build without them (a quarter of an hour)
 	$(RELEASE_WITH_BENCH) --bin troupe --features troupe-actors/untraced
