@@ -14,7 +14,15 @@ from pathlib import Path
 from typing import Any
 
 from log_backup import say
-from sql import HOST, TIDB_PORT_OFFSET, Cluster, get_json, output_of, program, start_troupe
+from sql import (
+    HOST,
+    TIDB_PORT_OFFSET,
+    Cluster,
+    get_json,
+    output_of,
+    program,
+    start_troupe,
+)
 
 KEYS = 20_000
 LOAD_SECONDS = 5
