@@ -39,6 +39,10 @@ tidb=$!
 trap 'kill -9 "$tidb"' EXIT
 wait_until 180 "TiDB accepts connections" sql "SELECT 1"
 
+step "TiDB finds the Stores' start times and cores"
+returns "SELECT COUNT(*) FROM information_schema.cluster_info WHERE type = 'tikv' AND start_time > NOW() - INTERVAL 1 HOUR" 3
+(($(sql "CALIBRATE RESOURCE WORKLOAD OLTP_READ_WRITE") > 0)) || fail "TiDB has no estimate"
+
 step "Troupe evaluates each family of functions"
 sql "CREATE TABLE orders (id INT PRIMARY KEY, name VARCHAR(40) COLLATE utf8mb4_unicode_ci, city VARCHAR(9) CHARSET gbk,
         at DATETIME, total DECIMAL(10, 2), doc JSON, place VECTOR(2));
