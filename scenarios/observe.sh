@@ -64,8 +64,8 @@ expect '.panels | length > 0 and all(.targets | length > 0 and all(.expr | conta
 wait_until 20 "a scrape has the list of problems" problems_are_counted
 get /metrics
 for metric in $(grep -oh 'troupe_[a-z_]*' "$HERE"/../config/monitoring/* | sort -u); do
-    # This one exists only with TLS; real-machines checks it.
-    [ "$metric" != troupe_certificate_expiry_seconds ] || continue
+    # These exist only with TLS or a master key; real-machines and encryption check them.
+    [[ $metric != troupe_certificate_expiry_seconds && $metric != troupe_encryption_failed ]] || continue
     grep -q "^$metric[{ ]" <<<"$BODY" || fail "no metric is called $metric"
 done
 
