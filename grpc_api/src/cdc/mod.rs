@@ -49,7 +49,8 @@ use troupe_types::Timestamp;
 const MAX_REQUEST_BYTES: usize = 64 << 10;
 /// A stream holds at most this many pages of changes that its client has not read.
 const MAX_UPDATES: usize = 16;
-const REPORT_INTERVAL: Duration = Duration::from_millis(200);
+/// TiCDC writes to etcd whenever its checkpoint moves, so each report costs the cluster a commit.
+const REPORT_INTERVAL: Duration = Duration::from_millis(400);
 /// About what a subscription and its task take, and the limit for all on a node. That allows 200,000 or so.
 const SUBSCRIPTION_BYTES: usize = 4 << 10;
 const MAX_SUBSCRIPTION_BYTES: u64 = 1 << 30;

@@ -26,7 +26,7 @@ use troupe_types::version::Feature;
 use troupe_types::{Class, Code, Footprint, Key, KeyRange, RegionEpoch, Timestamp};
 
 /// How often an idle subscription advances.
-const IDLE_INTERVAL: Duration = Duration::from_millis(400);
+const IDLE_INTERVAL: Duration = Duration::from_millis(500);
 /// Clients subscribe again at once after an error, so the node sets the pace.
 const ERROR_PAUSE: Duration = Duration::from_millis(100);
 /// How long a node without the Region's lease looks for its leader.

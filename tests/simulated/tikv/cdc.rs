@@ -271,7 +271,7 @@ fn a_row_has_both_timestamps_and_its_old_value_and_waits_for_its_commit() {
 
         let began = tokio::time::Instant::now();
         stream.rows_until(wire.now().await).await;
-        assert!(began.elapsed() < millis(1500), "a quiet Region lags by {:?}", began.elapsed());
+        assert!(began.elapsed() < millis(2500), "a quiet Region lags by {:?}", began.elapsed());
     });
 }
 

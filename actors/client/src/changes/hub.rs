@@ -25,7 +25,7 @@ const MIN_PAUSE: Duration = Duration::from_millis(50);
 const MAX_PAUSE: Duration = Duration::from_millis(250);
 /// How long a round for patient watches lets its timestamp age. Most commits that were in flight have then
 /// ended, so the round meets few locks.
-const PATIENCE: Duration = Duration::from_millis(300);
+const PATIENCE: Duration = Duration::from_millis(650);
 const STEP_TIMEOUT: Duration = Duration::from_secs(2);
 /// A split or an election usually ends sooner than it would take to ask each Region.
 const POLL_ATTEMPTS: u32 = 3;

@@ -99,7 +99,7 @@ impl Watch {
         }
     }
 
-    /// Makes the watch far cheaper for a reader that copies data. Changes may then take half a second longer,
+    /// Makes the watch far cheaper for a reader that copies data. Changes may then take a second longer,
     /// and the node does not search the range for expired values.
     #[must_use]
     pub fn patient(mut self) -> Self {
