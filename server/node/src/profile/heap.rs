@@ -56,11 +56,11 @@ thread_local! {
 /// on another, which is slow with libc's allocator.
 pub struct SampledAllocator;
 
-/// Keeps freed memory for 100 ms instead of 10. Otherwise each piece of a load finds that the buffers
-/// of the last one were returned to the system, and faults all their pages in again.
+/// Returns freed memory to the system after a second, which is four times the option. Much sooner, and
+/// each piece of a load would have to fault in the pages of the last one's buffers again.
 pub fn keep_freed_memory() {
     const PURGE_DELAY: c_int = 15;
-    mi_option_set_default(PURGE_DELAY, 100);
+    mi_option_set_default(PURGE_DELAY, 250);
 }
 
 // SAFETY: mimalloc serves every call with the requested layout. The sampling neither allocates nor unwinds.
