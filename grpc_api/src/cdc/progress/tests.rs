@@ -1,3 +1,4 @@
+//! Tests of which resolved timestamps are reported together.
 use super::*;
 
 #[test]

@@ -58,7 +58,8 @@ impl Plan {
 #[must_use]
 pub fn built_troupe() -> PathBuf {
     let here = std::env::current_exe().expect("this program's own path");
-    let built = here.ancestors().skip(1).take(2).map(|folder| folder.join("troupe"));
+    // Cargo puts a test in `build/PACKAGE/HASH/out` below the binaries.
+    let built = here.ancestors().skip(1).take(5).map(|folder| folder.join("troupe"));
     let found = built.into_iter().find(|program| program.exists());
     found.unwrap_or_else(|| panic!("no troupe near {}: cargo build --workspace", here.display()))
 }
