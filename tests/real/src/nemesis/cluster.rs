@@ -60,7 +60,7 @@ pub fn built_troupe() -> PathBuf {
     let here = std::env::current_exe().expect("this program's own path");
     // Cargo puts a test in `build/PACKAGE/HASH/out` below the binaries.
     let built = here.ancestors().skip(1).take(5).map(|folder| folder.join("troupe"));
-    let found = built.into_iter().find(|program| program.exists());
+    let found = built.into_iter().find(|program| program.is_file());
     found.unwrap_or_else(|| panic!("no troupe near {}: cargo build --workspace", here.display()))
 }
 
