@@ -121,6 +121,11 @@ fn one_setting_allows_larger_values() {
     {
         sized(2, memory, &format!("limits.value = '{value}'")).validate().unwrap();
     }
+    // Validation does not compare these with a value, but it must pass each of them.
+    let Config { actors, limits, .. } = sized(2, GIB, "limits.value = '120MiB'");
+    for room in [actors.mailbox_bytes, limits.batch_bytes, limits.txn_bytes, limits.body] {
+        assert!(room > limits.value, "{room}");
+    }
     assert!(sized(2, GIB, "limits.value = '128MiB'").validate().is_err());
     let capped = sized(2, GIB, "limits = { value = '120MiB', body = '24MiB' }");
     assert!(capped.validate().unwrap_err().to_string().contains("limits.body"));
