@@ -50,7 +50,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         return Ok(());
     }
     let sources = PathBuf::from(env::var("DEP_ROCKSDB_CARGO_MANIFEST_DIR")?);
-    compile_file_system(&sources)?;
+    compile_extensions(&sources)?;
     if library.is_none() {
         return Ok(());
     }
@@ -73,12 +73,15 @@ fn main() -> Result<(), Box<dyn Error>> {
 }
 
 /// Compiles Troupe's own C++, apart from RocksDB so that a change to it takes only seconds.
-fn compile_file_system(sources: &Path) -> Result<(), Box<dyn Error>> {
-    const FILE: &str = "src/engine/rocks/encrypted/file_system.cc";
-    println!("cargo:rerun-if-changed={FILE}");
+fn compile_extensions(sources: &Path) -> Result<(), Box<dyn Error>> {
+    const FILES: [&str; 2] =
+        ["src/engine/rocks/encrypted/file_system.cc", "src/engine/rocks/times/table_filter.cc"];
+    for file in FILES {
+        println!("cargo:rerun-if-changed={file}");
+    }
     let mut build = cc::Build::new();
-    build.cpp(true).debug(false).warnings(false).file(FILE).flags(FLAGS).flag("-std=c++23");
-    Ok(build.include(sources.join("rocksdb/include")).try_compile("troupe_file_system")?)
+    build.cpp(true).debug(false).warnings(false).files(FILES).flags(FLAGS).flag("-std=c++23");
+    Ok(build.include(sources.join("rocksdb/include")).try_compile("troupe_extensions")?)
 }
 
 /// Returns `<target>/rocksdb/<hash>`. `OUT_DIR` itself differs between profiles, `build`, `check`

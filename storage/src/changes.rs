@@ -118,7 +118,7 @@ pub fn id_of(row: &[u8], stored: &[u8]) -> Result<Option<ChangeId>, StorageError
 /// Keys to examine, and the range after them.
 type Candidates = (BTreeSet<Key>, Option<KeyRange>);
 
-/// Returns the first keys in `range` that have a record during `times`.
+/// Returns the first keys in `range` that have a record during `times`, or once had.
 fn written_keys(
     snapshot: &dyn KvSnapshot,
     range: &KeyRange,
@@ -126,11 +126,9 @@ fn written_keys(
 ) -> Result<Candidates, StorageError> {
     let (mut rows, mut keys, mut rest) = (rows_of(range), BTreeSet::new(), None);
     let (mut current, mut bytes) = (Vec::new(), 0);
-    let uncached = snapshot.uncached();
-    let snapshot = uncached.as_deref().unwrap_or(snapshot);
     loop {
         let (mut seek, mut steps) = (None, 0);
-        Reader::new(snapshot).scan(Cf::Write, &rows, false, &mut |row, stored| {
+        Reader::new(snapshot).scan_records_of(&rows, &times, &mut |row, stored| {
             let (key, ts) = split(row)?;
             if key != current {
                 if keys.len() >= PAGE_KEYS || bytes >= MAX_SCAN_BYTES {

@@ -29,11 +29,12 @@
 use crate::engine::KvSnapshot;
 use crate::error::StorageError;
 use crate::mvcc::Lock;
+use crate::mvcc::keys::Ordered;
 use draft::{Draft, Stop};
 use std::collections::BTreeMap;
 use troupe_types::command::TxnChange;
 use troupe_types::txn::{LockInfo, TxnCommand, TxnReply, TxnResult};
-use troupe_types::{Key, Timestamp};
+use troupe_types::{Key, KeyRange, Timestamp};
 
 mod account;
 mod commit;
@@ -106,6 +107,20 @@ pub fn execute(command: &TxnCommand, context: &TxnContext<'_>) -> Result<Execute
         }
         Err(Stop::Failed(error)) => Err(error),
     }
+}
+
+/// Returns a view of `snapshot` that is faster for `command`, if that has many keys in order.
+#[must_use]
+pub fn sweep<'a>(
+    command: &TxnCommand,
+    snapshot: &'a dyn KvSnapshot,
+) -> Option<Box<dyn KvSnapshot + 'a>> {
+    const MIN_KEYS: usize = 8;
+    let keys = command.keys();
+    let (first, last) = (keys.first()?, keys.get(MIN_KEYS - 1..)?.last()?);
+    let rows =
+        KeyRange::new(Ordered::of(first).bytes().clone(), Ordered::of(last).after_versions());
+    keys.is_sorted().then(|| snapshot.sweep(rows))?
 }
 
 /// A reply, or the lock to wait for.

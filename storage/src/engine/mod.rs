@@ -11,7 +11,7 @@ use crate::encryption::Encryption;
 use crate::error::StorageError;
 use crate::mvcc::keys::{Ordered, rows_of};
 use bytes::Bytes;
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, RangeInclusive};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use troupe_types::command::TxnCf;
@@ -123,11 +123,19 @@ impl WriteBatch {
     }
 
     /// Sorts the changes by key without altering their effect. Consecutive inserts into a memtable
-    /// then follow much the same path, which is still in the CPU's cache.
+    /// then follow much the same path, which is still in the CPU's cache. Only each row's last change
+    /// is kept, so a lock that is released in the same batch is never inserted.
     fn sort(&mut self) {
         for rows in self.changes.split_mut(|change| change.row().is_none()) {
             rows.sort_by(|one, other| one.row().cmp(&other.row()));
         }
+        self.changes.dedup_by(|later, earlier| {
+            let is_same_row = later.row().is_some() && later.row() == earlier.row();
+            if is_same_row {
+                std::mem::swap(later, earlier);
+            }
+            is_same_row
+        });
     }
 
     /// Resolves each [`Modify::ReplaceRecord`] into a put, or drops it. `is_stored` reports whether
@@ -253,8 +261,29 @@ pub trait KvSnapshot: Send + Sync {
         self.scan(Cf::Write, &key.versions(newest), false, visit)
     }
 
+    /// Visits at least the commit records in `rows` whose timestamps lie in `times`, without filling
+    /// the cache. The engine skips what it cheaply can, so other records may be missing, and
+    /// deleted ones may appear.
+    fn scan_records_of(
+        &self,
+        rows: &KeyRange,
+        _times: &RangeInclusive<Timestamp>,
+        visit: &mut Visit<'_>,
+    ) -> Result<(), StorageError> {
+        match self.uncached() {
+            Some(uncached) => uncached.scan(Cf::Write, rows, false, visit),
+            None => self.scan(Cf::Write, rows, false, visit),
+        }
+    }
+
     /// Returns a cursor for the keys in `range`, or `None` if it would be no faster than gets.
     fn cursor(&self, _cf: Cf, _range: &KeyRange) -> Option<Box<dyn Cursor + '_>> {
+        None
+    }
+
+    /// Returns a view that is faster for the locks and commit records of ascending keys in `rows`, or
+    /// `None` if there is none. It serves any other read too.
+    fn sweep(&self, _rows: KeyRange) -> Option<Box<dyn KvSnapshot + '_>> {
         None
     }
 
@@ -445,6 +474,14 @@ pub trait KvEngine: Send + Sync + 'static {
     fn encryption(&self) -> Encryption {
         Encryption::default()
     }
+
+    /// Returns the bytes in the cache for data read from disk.
+    fn cache_bytes(&self) -> u64 {
+        0
+    }
+
+    /// Changes the size of that cache. Shrinking it frees the excess before it returns.
+    fn resize_cache(&self, _bytes: u64) {}
 
     /// Returns how far compactions are behind. At 100, the engine slows all writes.
     fn debt_percent(&self) -> Result<u64, StorageError> {

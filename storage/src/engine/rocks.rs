@@ -32,7 +32,7 @@ use bytes::Bytes;
 use collect::Garbage;
 use parking_lot::Mutex;
 use rocksdb::{
-    ColumnFamily, DB, DBPinnableSlice, FlushOptions, LiveFile, Range, ReadOptions, ReadTier,
+    Cache, ColumnFamily, DB, DBPinnableSlice, FlushOptions, LiveFile, Range, ReadOptions, ReadTier,
     WriteOptions, properties,
 };
 use snapshot::OwnedSnapshot;
@@ -57,6 +57,9 @@ mod shadow;
 mod snapshot;
 mod stalls;
 mod survey;
+mod sweep;
+#[cfg(not(foreign_rocksdb))]
+mod times;
 mod view;
 
 pub use options::RocksOptions;
@@ -69,6 +72,7 @@ const AFTER_ALL_KEYS: &[u8] = &[u8::MAX; 32];
 pub struct RocksEngine {
     db: Arc<DB>,
     options: RocksOptions,
+    cache: Cache,
     encryption: Encryption,
     garbage: Arc<Garbage>,
     dead: Arc<DeadSpans>,
@@ -115,12 +119,14 @@ impl RocksEngine {
         let mut database = options.database(encryption)?;
         let garbage = Arc::new(Garbage::new());
         garbage.costs.count_compactions(&mut database);
+        let cache = Cache::new_lru_cache(options::usize_of(options.block_cache_bytes));
+        let families = options.column_families(&garbage, &cache, compacts);
         let db =
-            DB::open_cf_descriptors(&database, path, options.column_families(&garbage, compacts))
-                .map_err(StorageError::engine)?;
+            DB::open_cf_descriptors(&database, path, families).map_err(StorageError::engine)?;
         let engine = Self {
             db: Arc::new(db),
             options: options.clone(),
+            cache,
             encryption: encryption.clone(),
             garbage,
             dead: Arc::default(),
@@ -436,6 +442,14 @@ impl KvEngine for RocksEngine {
 
     fn encryption(&self) -> Encryption {
         self.encryption.clone()
+    }
+
+    fn cache_bytes(&self) -> u64 {
+        self.cache.get_usage() as u64
+    }
+
+    fn resize_cache(&self, bytes: u64) {
+        self.cache.clone().set_capacity(options::usize_of(bytes));
     }
 
     fn debt_percent(&self) -> Result<u64, StorageError> {

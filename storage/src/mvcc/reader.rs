@@ -4,7 +4,7 @@ use super::record::{LastChange, Lock, WriteRecord};
 use crate::engine::{Cf, KvSnapshot, Visit};
 use crate::error::StorageError;
 use bytes::Bytes;
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, RangeInclusive};
 use troupe_types::txn::WriteKind;
 use troupe_types::{KeyRange, Timestamp, UnixMillis};
 
@@ -177,6 +177,16 @@ impl<'a> Reader<'a> {
         visit: &mut VisitRow<'_>,
     ) -> Result<(), StorageError> {
         try_visit(|visit| self.snapshot.scan(cf, rows, reverse, visit), visit)
+    }
+
+    /// [`KvSnapshot::scan_records_of`] with a visitor that may fail.
+    pub(crate) fn scan_records_of(
+        &self,
+        rows: &KeyRange,
+        times: &RangeInclusive<Timestamp>,
+        visit: &mut VisitRow<'_>,
+    ) -> Result<(), StorageError> {
+        try_visit(|visit| self.snapshot.scan_records_of(rows, times, visit), visit)
     }
 }
 

@@ -33,7 +33,7 @@ use troupe_runtime::trace::{self, OpenSpan, SpanKind};
 use troupe_storage::engine::{KvEngine, KvSnapshot};
 use troupe_storage::error::StorageError;
 use troupe_storage::failure;
-use troupe_storage::txn::{Executed, TxnContext, fence};
+use troupe_storage::txn::{Executed, TxnContext, fence, sweep};
 use troupe_types::command::SMALL_VALUE;
 use troupe_types::error::NotReadyReason;
 use troupe_types::request::{RegionReply, RegionResult};
@@ -249,10 +249,14 @@ impl Executor {
         let leader = shared.get(self, handle, tenure)?;
         let (nothing, knows_gc) = (BTreeMap::new(), self.safe_point.knows_gc());
         let memory = if job.memory.term == term { &job.memory.locks } else { &nothing };
-        let in_memory = (reach == Reach::Memory).then(|| leader.snapshot.in_memory()).flatten();
-        let rationed = Rationed::new(in_memory.as_deref().unwrap_or(&*leader.snapshot));
+        let view = match reach {
+            Reach::Memory => leader.snapshot.in_memory(),
+            Reach::Disk => sweep(command, &*leader.snapshot),
+        };
+        let rows = view.as_deref().unwrap_or(&*leader.snapshot);
+        let rationed = Rationed::new(rows);
         let context = TxnContext {
-            snapshot: if reach == Reach::Memory { &rationed } else { &*leader.snapshot },
+            snapshot: if reach == Reach::Memory { &rationed } else { rows },
             memory,
             max_ts,
             may_remember: job.memory.may_remember && job.memory.closed != Some(term),
@@ -269,7 +273,7 @@ impl Executor {
             }
             executed => executed.map_err(failure::malformed_or_fatal)?,
         };
-        drop(in_memory);
+        drop(view);
         if job.task.hints.small_values_only {
             drop_large_values(&mut executed);
         }

@@ -119,13 +119,13 @@ impl RocksOptions {
     pub(super) fn column_families(
         &self,
         garbage: &Arc<Garbage>,
+        cache: &Cache,
         compacts: bool,
     ) -> Vec<ColumnFamilyDescriptor> {
-        let cache = Cache::new_lru_cache(usize_of(self.block_cache_bytes));
         Cf::ALL
             .into_iter()
             .map(|cf| {
-                let mut options = self.column_family(cf, &cache);
+                let mut options = self.column_family(cf, cache);
                 options.set_disable_auto_compactions(!compacts);
                 if cf == Cf::Write {
                     options.set_compaction_filter_factory(FilterFactory(garbage.clone()));
@@ -196,6 +196,8 @@ fn set_file_format(options: &mut Options, cf: Cf, mut table: BlockBasedOptions) 
         // A reader does not know the timestamp of the version that it needs.
         options.set_prefix_extractor(without_timestamp());
         table.set_whole_key_filtering(false);
+        #[cfg(not(foreign_rocksdb))]
+        super::times::record(options);
     }
     options.set_block_based_table_factory(&table);
     options.set_compression_type(DBCompressionType::Lz4);
@@ -211,6 +213,6 @@ fn without_timestamp() -> SliceTransform {
     )
 }
 
-fn usize_of(bytes: u64) -> usize {
+pub(super) fn usize_of(bytes: u64) -> usize {
     usize::try_from(bytes).unwrap_or(usize::MAX)
 }

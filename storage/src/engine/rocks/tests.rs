@@ -8,6 +8,9 @@ use troupe_types::{LogIndex, RegionId, Term, codec};
 mod encrypted;
 mod filters;
 mod full_disk;
+mod sweep;
+#[cfg(not(foreign_rocksdb))]
+mod times;
 
 const REGION: RegionId = RegionId(7);
 
@@ -473,4 +476,33 @@ fn dense_tombstones_are_compacted_away() {
     let waits = (0..6000).take_while(|_| has_tombstones());
     waits.for_each(|_| std::thread::sleep(Duration::from_millis(10)));
     assert!(!has_tombstones(), "the tombstones are still there after a minute");
+}
+
+#[test]
+fn a_batch_writes_only_the_last_change_of_each_row() {
+    let (engine, _dir) = open();
+    let (before, gone) = (engine.db.latest_sequence_number(), Modify::Delete(Cf::Lock, "a".into()));
+    let changes = [(Cf::Lock, "a", "1"), (Cf::Default, "a", "2"), (Cf::Default, "a", "3")];
+    buffered(&engine, changes.map(|(cf, k, v)| put(cf, k, v)).into_iter().chain([gone]).collect());
+    assert_eq!(engine.db.latest_sequence_number() - before, 2);
+    let values = [Cf::Lock, Cf::Default].map(|cf| engine.get(cf, b"a").unwrap());
+    assert_eq!(values, [None, Some("3".into())]);
+}
+
+#[test]
+fn the_cache_shrinks_and_grows_on_request() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = RocksEngine::open(dir.path(), &RocksOptions::default()).unwrap();
+    let value = "v".repeat(10_000);
+    buffered(&engine, (0..800).map(|n| put(Cf::Default, &n.to_string(), &value)).collect());
+    engine.make_durable().unwrap();
+    let read_all =
+        || (0..800).for_each(|n| drop(engine.get(Cf::Default, n.to_string().as_bytes())));
+    read_all();
+    assert!(engine.cache_bytes() > 7 << 20);
+    engine.resize_cache(2 << 20);
+    assert!(engine.cache_bytes() <= 2 << 20);
+    engine.resize_cache(64 << 20);
+    read_all();
+    assert!(engine.cache_bytes() > 7 << 20);
 }

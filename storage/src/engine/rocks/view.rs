@@ -1,5 +1,6 @@
 //! Reads from a RocksDB snapshot, optionally from memory alone or without filling the cache.
 use super::snapshot::OwnedSnapshot;
+use super::sweep::Sweep;
 use super::{copied, handle, seek};
 use crate::engine::{Cf, Cursor, DeadView, KvSnapshot, Seeker, Visit};
 use crate::error::StorageError;
@@ -47,8 +48,28 @@ impl KvSnapshot for OwnedSnapshot {
         View::new(self).scan_versions(key, newest, visit)
     }
 
+    #[cfg(not(foreign_rocksdb))]
+    fn scan_records_of(
+        &self,
+        rows: &KeyRange,
+        times: &std::ops::RangeInclusive<Timestamp>,
+        visit: &mut Visit<'_>,
+    ) -> Result<(), StorageError> {
+        if rows.is_empty() || super::times::scan(self, rows, times, visit) {
+            return Ok(());
+        }
+        // Only the binding can create its errors, so let it run into the same one.
+        let uncached = View { fills_cache: false, ..View::new(self) };
+        uncached.scan(Cf::Write, rows, false, &mut |_, _| std::ops::ControlFlow::Continue(()))?;
+        Err(StorageError::Inconsistent { detail: "cannot read the commit records".to_owned() })
+    }
+
     fn cursor(&self, cf: Cf, range: &KeyRange) -> Option<Box<dyn Cursor + '_>> {
         Some(Box::new(View::new(self).iterator(ReadOptions::default(), cf, range)))
+    }
+
+    fn sweep(&self, rows: KeyRange) -> Option<Box<dyn KvSnapshot + '_>> {
+        Some(Box::new(Sweep::new(self, rows)))
     }
 
     fn in_memory(&self) -> Option<Box<dyn KvSnapshot + '_>> {
@@ -86,7 +107,7 @@ impl<'a> View<'a> {
         options
     }
 
-    fn iterator(
+    pub(super) fn iterator(
         &self,
         mut options: ReadOptions,
         cf: Cf,
