@@ -2,7 +2,7 @@
 """Looks for what would keep a node from using many cores, and exits with 1 if a goal is missed.
 
   threads  configures three nodes as for 16 cores, and shows each thread's share of its node's CPU time
-  pool     adds 1 ms to each disk read, and measures uncached gets with 2 to 16 threads for them
+  pool     adds 1 ms to each disk read, and measures uncached gets on a node with two cores by the number of clients
 
 Both work on a small machine. They cannot show contention, which needs real cores.
 """
@@ -30,7 +30,7 @@ LOADS = {
     "transfers over JSON": ["--targets=troupe", "--workloads=transfer"],
 }
 SAMPLES_PER_SECOND = 2
-POOL_SIZES = (2, 4, 8, 16)
+CLIENTS = (2, 4, 8, 16, 32)
 READ_DELAY_US = 1000
 # Larger requests go to the pool for scans.
 KEYS_PER_GET = 16
@@ -83,7 +83,7 @@ def show_shares(used: Sample) -> tuple[float, str]:
         totals[node] += ticks
     kinds = collections.defaultdict(list)
     for (node, thread, name), ticks in used.items():
-        kind = "main" if thread == node else re.sub(r"^s\d+-|[-: ]?\d*$", "", name)
+        kind = "main" if thread == node else re.sub(r"^s\d+-|\+?[-: ]?\d*$", "", name)
         kinds[kind].append((node, ticks / max(1, totals[node])))
     head("threads", "on each node", "together", "the busiest on any node", "can be multiplied")
     singles = []
@@ -136,22 +136,20 @@ def pool(options: argparse.Namespace, folder: pathlib.Path) -> bool:
     subprocess.run(["cc", "-shared", "-fPIC", "-O1", "-o", library, INJECTOR, "-ldl"], check=True)
     control.write_bytes(struct.pack("12xI", READ_DELAY_US).ljust(128, b"\0"))
     slow_disk = ["env", f"LD_PRELOAD={library}", f"NEMESIS_CONTROL={control}", "NEMESIS_DATA=.sst"]
-    head("threads for gets", "gets/s", "for each thread")
+    head("clients", "gets/s")
     rates = []
-    with Node(options.troupe, folder, "node", "--set=storage.block-cache=4MiB") as node:
+    with Node(options.troupe, folder, "node", "--set=storage.block-cache=4MiB", "--set=node.cores=2") as node:
         rows.load(node)
-        command = node.command
-        for size in POOL_SIZES:
-            # A clean stop leaves no rows in memtables.
-            node.process.terminate()
-            node.process.wait()
-            # A Store has a thread for gets for each core.
-            node.command = [*slow_disk, *command, f"--set=node.cores={size}"]
-            rates.append(gets_per_second(node.start(), rows, 2 * size, options.seconds))
-            row(size, round(rates[-1]), round(rates[-1] / size))
-    gain, growth = rates[-1] / rates[0], POOL_SIZES[-1] // POOL_SIZES[0]
-    text = f"{growth} times the threads serve {gain:.1f} times the gets; the goal is at least {growth // 2}"
-    return goal(text, gain >= growth // 2)
+        # A clean stop leaves no rows in memtables.
+        node.process.terminate()
+        node.process.wait()
+        node.command = [*slow_disk, *node.command]
+        node.start()
+        for clients in CLIENTS:
+            rates.append(gets_per_second(node, rows, clients, options.seconds))
+            row(clients, round(rates[-1]))
+    gain = rates[-1] / rates[0]
+    return goal(f"{CLIENTS[-1]} clients get {gain:.1f} times as many rows as {CLIENTS[0]}; the goal is at least 4", gain >= 4)
 
 
 PARTS = {"threads": threads, "pool": pool}

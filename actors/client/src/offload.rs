@@ -12,12 +12,20 @@ pub(crate) struct Offload {
     name: &'static str,
     threads: usize,
     priority: Priority,
+    reads_disk: bool,
     worker: OnceLock<Arc<dyn Worker>>,
 }
 
 impl Offload {
     pub(crate) fn new(priority: Priority, name: &'static str, threads: usize) -> Self {
-        Self { name, threads, priority, worker: OnceLock::new() }
+        Self { name, threads, priority, reads_disk: false, worker: OnceLock::new() }
+    }
+
+    fn worker(&self, env: &Env) -> &Arc<dyn Worker> {
+        self.worker.get_or_init(|| match self.reads_disk {
+            true => env.spawner.disk_worker(self.priority, self.name, self.threads),
+            false => env.spawner.worker_at(self.priority, self.name, self.threads),
+        })
     }
 
     /// Runs `work`, unless the caller has gone by the time a thread is free.
@@ -27,11 +35,8 @@ impl Offload {
         deadline: Moment,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, ServiceError> {
-        let worker = self
-            .worker
-            .get_or_init(|| env.spawner.worker_at(self.priority, self.name, self.threads));
         let (reply, result) = oneshot::channel();
-        worker.run(Box::new(move || {
+        self.worker(env).run(Box::new(move || {
             if !reply.is_closed() {
                 let _ = reply.send(work());
             }
@@ -51,8 +56,11 @@ fn too_late() -> ServiceError {
     ServiceError::new(Code::DeadlineExceeded, "the deadline passed before the request was complete")
 }
 
-/// Threads on which users take turns. Each user may queue or run one job for each thread. Its other
-/// jobs wait outside the queue, where they are dropped as soon as their caller has gone.
+/// A user has this many permits for each core. The more threads there are, the fewer a job takes.
+const PERMITS_PER_CORE: usize = 8;
+
+/// Threads that read the disk, and on which users take turns. Each user may queue or run one job for each
+/// thread. Its other jobs wait outside the queue, where they are dropped as soon as their caller has gone.
 pub(crate) struct FairOffload {
     offload: Offload,
     /// By the id of the user.
@@ -61,7 +69,8 @@ pub(crate) struct FairOffload {
 
 impl FairOffload {
     pub(crate) fn new(priority: Priority, name: &'static str, threads: usize) -> Self {
-        Self { offload: Offload::new(priority, name, threads), turns: Mutex::default() }
+        let offload = Offload { reads_disk: true, ..Offload::new(priority, name, threads) };
+        Self { offload, turns: Mutex::default() }
     }
 
     pub(crate) fn threads(&self) -> usize {
@@ -71,7 +80,11 @@ impl FairOffload {
     fn turns_of(&self, user: u64) -> Arc<Semaphore> {
         let mut turns = self.turns.lock();
         turns.retain(|id, it| *id == user || Arc::strong_count(it) > 1);
-        turns.entry(user).or_insert_with(|| Semaphore::new(self.offload.threads).into()).clone()
+        turns.entry(user).or_insert_with(|| Semaphore::new(self.permits()).into()).clone()
+    }
+
+    fn permits(&self) -> usize {
+        self.threads() * PERMITS_PER_CORE
     }
 
     pub(crate) async fn run<T: Send + 'static>(
@@ -80,7 +93,9 @@ impl FairOffload {
         options: &CallOptions,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, ServiceError> {
-        let turn = self.turns_of(options.caller.id()).acquire_owned();
+        let width = self.offload.worker(env).width().max(self.threads());
+        let turn = self.turns_of(options.caller.id());
+        let turn = turn.acquire_many_owned(self.permits().div_ceil(width) as u32);
         let turn = env.within(options.deadline, turn).await.ok_or_else(too_late)?;
         let work = move || {
             let _turn = turn;

@@ -73,6 +73,11 @@ pub fn essential(name: &'static str, work: impl FnOnce() + Send + 'static) -> Jo
 pub trait Worker: Send + Sync + 'static {
     /// Queues `job`. A worker with one thread runs jobs in order.
     fn run(&self, job: Job);
+
+    /// Returns how many jobs it would now run at once, if that varies, and 0 otherwise.
+    fn width(&self) -> usize {
+        0
+    }
 }
 
 /// Maps `key` to one of `places`. Region ids advance in regular steps, which a plain remainder could
@@ -103,6 +108,12 @@ pub trait Spawner: Send + Sync + 'static {
     /// Like [`Spawner::worker`], with a priority for its threads.
     fn worker_at(&self, _priority: Priority, name: &str, threads: usize) -> Arc<dyn Worker> {
         self.worker(name, threads)
+    }
+
+    /// Creates a worker that keeps `cores` busy with jobs that may wait for the disk. It adds threads
+    /// while they do, so even with one core the jobs may run in any order.
+    fn disk_worker(&self, priority: Priority, name: &str, cores: usize) -> Arc<dyn Worker> {
+        self.worker_at(priority, name, cores)
     }
 
     /// Returns how many threads can run at once. The default does not depend on the machine, so

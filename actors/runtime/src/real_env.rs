@@ -5,6 +5,7 @@ use crate::env::{
 use crate::registry::Registry;
 use crate::trace::TraceRing;
 use actix_rt::{Arbiter, ArbiterHandle};
+use elastic::Elastic;
 use futures::FutureExt;
 use futures::channel::oneshot;
 use futures::future::join_all;
@@ -18,6 +19,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use threads::Threads;
 use troupe_types::{Moment, UnixMillis};
 
+mod elastic;
 mod threads;
 
 pub use threads::keep_blocking_thread;
@@ -148,6 +150,10 @@ impl Spawner for ThreadSpawner {
         Threads::start(name, threads, priority)
     }
 
+    fn disk_worker(&self, priority: Priority, name: &str, cores: usize) -> Arc<dyn Worker> {
+        Elastic::start(name, cores, priority)
+    }
+
     fn cores(&self) -> usize {
         self.cores.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from))
     }
@@ -168,7 +174,7 @@ impl Spawner for ThreadSpawner {
     }
 
     fn cpu_time(&self) -> Duration {
-        Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()
+        thread_cpu_time()
     }
 
     fn ping_threads(&self) -> Pin<Box<dyn Future<Output = ()>>> {
@@ -183,6 +189,10 @@ impl Spawner for ThreadSpawner {
     fn sleep(&self, duration: Duration) -> Pin<Box<dyn Future<Output = ()> + Send>> {
         Box::pin(tokio::time::sleep(duration))
     }
+}
+
+fn thread_cpu_time() -> Duration {
+    Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()
 }
 
 /// Creates the production environment.

@@ -1,5 +1,5 @@
-//! Tests of the journal.
-use super::Journal;
+//! Tests of the journal, and of the findings that fill its gaps.
+use super::{Findings, Journal};
 use troupe_types::changes::{ChangeId, Listing};
 use troupe_types::{KeyRange, Timestamp};
 
@@ -59,4 +59,54 @@ fn it_forgets_old_changes_and_stops_without_readers() {
     assert!(!journal.is_running());
     journal.keep_running();
     assert_eq!(after(&journal, 1999), None);
+}
+
+fn window(after: u64, upto: u64) -> std::ops::Range<ChangeId> {
+    ChangeId::after(Timestamp(after))..ChangeId::after(Timestamp(upto))
+}
+
+/// Holds one scan of `b` to `d`, which has covered the times 11 to 20.
+fn one_finding() -> Findings {
+    let (mut findings, mut listing) = (Findings::default(), Listing::new(window(10, 20), 1 << 20));
+    for (ts, key) in [(12, "b"), (20, "c")] {
+        listing.add(ChangeId { ts: Timestamp(ts), key: key.into() });
+    }
+    findings.keep(KeyRange::new("b", "d"), listing);
+    findings
+}
+
+/// Returns the changes from `start` on between two times, and the time up to which they are complete.
+fn recall(journal: &Journal, start: &'static str, times: [u64; 2]) -> Option<(Vec<u64>, u64)> {
+    let (range, window) = (KeyRange::new(start, "z"), window(times[0], times[1]));
+    let mut listing = Listing::new(window.clone(), 1 << 20);
+    let part = one_finding().find(&range, &window)?.list(&range, journal, &mut listing);
+    assert_eq!(part, Some(KeyRange::new(start, "d")));
+    Some((listing.ids().map(|id| id.ts.get()).collect(), listing.window().end.resolved().get()))
+}
+
+#[test]
+fn a_finding_serves_only_the_keys_and_times_that_were_scanned() {
+    let stopped = Journal::default();
+    assert_eq!(recall(&stopped, "b", [10, 30]), Some((vec![12, 20], 20)));
+    assert_eq!(recall(&stopped, "b", [12, 30]), Some((vec![20], 20)));
+    assert_eq!(recall(&stopped, "c", [10, 30]), Some((vec![20], 20)));
+    for (start, after) in [("a", 10), ("d", 10), ("b", 9), ("b", 20)] {
+        assert_eq!(recall(&stopped, start, [after, 30]), None);
+    }
+}
+
+#[test]
+fn the_journal_continues_a_finding_unless_it_began_later() {
+    let mut journal = started_at(20);
+    [(21, "b"), (22, "d")].into_iter().for_each(|(ts, key)| note(&mut journal, ts, key));
+    assert_eq!(recall(&journal, "b", [10, 30]), Some((vec![12, 20, 21], 30)));
+    assert_eq!(recall(&journal, "b", [10, 15]), Some((vec![12], 15)));
+    assert_eq!(recall(&started_at(21), "b", [10, 30]), Some((vec![12, 20], 20)));
+}
+
+#[test]
+fn old_findings_make_way() {
+    let mut findings = one_finding();
+    (0..1024).for_each(|_| findings.keep(KeyRange::new("x", "y"), Listing::new(window(1, 2), 0)));
+    assert!(findings.find(&KeyRange::new("b", "c"), &window(10, 20)).is_none());
 }

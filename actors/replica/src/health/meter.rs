@@ -148,4 +148,8 @@ impl Worker for Metered {
         let open = OpenJob { meter: self.meter.clone(), env: self.env.clone(), run: None };
         self.worker.run(Box::new(move || open.run(job)));
     }
+
+    fn width(&self) -> usize {
+        self.worker.width()
+    }
 }

@@ -11,7 +11,7 @@ use super::space::{DiskSpace, SpaceOf};
 use super::{Store, chores, recovery};
 use crate::apply::executor::{ApplyShared, Executor};
 use crate::apply::{Apply, ApplyParts};
-use crate::changes::{RawWrites, Stamper};
+use crate::changes::{Findings, RawWrites, Stamper};
 use crate::consistency::{self, CheckerHandle, CheckerParts};
 use crate::deadlock::{DetectorClient, DetectorHost};
 use crate::health::{Health, HealthParts, Meters};
@@ -38,7 +38,7 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use troupe_runtime::cell::slot::MailboxSlot;
 use troupe_runtime::cell::{ActorBehavior, Mailbox, Port};
-use troupe_runtime::env::{Env, Worker};
+use troupe_runtime::env::{Env, Priority, Worker};
 use troupe_runtime::registry::ActorId;
 use troupe_runtime::shard::thread_beside_main;
 use troupe_runtime::supervision::start_service;
@@ -205,6 +205,8 @@ pub struct StoreHandle {
     pub range_list_turn: Arc<Semaphore>,
     /// Admits one diff, page of raw rows, or scan of a single key at a time.
     pub other_scan_turn: Arc<Semaphore>,
+    /// What those scans have found.
+    pub(crate) scanned: Arc<parking_lot::Mutex<Findings>>,
     /// Runs the tasks of queries.
     pub(crate) queries: Arc<QueryPools>,
     /// Runs point reads that may wait for the disk.
@@ -305,6 +307,9 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
     let thread = |part: &str, threads: usize| {
         env.spawner.worker(&format!("s{}-{part}", ident.store), threads)
     };
+    let for_disk = |part: &str, cores: usize| {
+        env.spawner.disk_worker(Priority::Normal, &format!("s{}-{part}", ident.store), cores)
+    };
     let beside_main = |offset: u64| thread_beside_main(&*env.spawner, ident.store.get() + offset);
     let own = format!("store-{}", ident.store);
     let entry = env.registry.register(Store::KIND, own, parent, env.cells.recorder_inputs);
@@ -369,7 +374,7 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         space: space.clone(),
         safe_point: safe_point.clone(),
         execute: troupe_storage::txn::execute,
-        worker: meters.reads.attach(env, thread("txn", options.txn_threads)),
+        worker: meters.reads.attach(env, for_disk("txn", options.txn_threads)),
         threads: options.txn_threads,
         options: SchedulerOptions { commit_wait: options.core.batch_wait, ..Default::default() },
         policy: options.policy,
@@ -489,13 +494,14 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         ranges,
         engine: disks.engine.clone(),
         log: disks.log.clone(),
-        read_pool: thread("read", options.read_threads),
+        read_pool: for_disk("read", options.read_threads),
         checksums: Arc::new(Semaphore::new(MAX_CHECKSUMS)),
         history_scans: thread("history", 1),
         range_list_turn: Arc::new(Semaphore::new(1)),
         other_scan_turn: Arc::new(Semaphore::new(1)),
+        scanned: Arc::default(),
         queries: Arc::new(QueryPools::new(env, ident.store, options.read_threads)),
-        point_reads: meters.reads.attach(env, thread("get", options.read_threads)),
+        point_reads: meters.reads.attach(env, for_disk("get", options.read_threads)),
         scan_budget: Arc::new(Semaphore::new(QUEUED_READ_BYTES)),
         point_read_budget: Arc::new(Semaphore::new(QUEUED_READ_BYTES)),
         lengths: Arc::default(),

@@ -353,7 +353,11 @@ impl ActorBehavior for TxnScheduler {
         self.exchange_loads();
         let jobs = std::mem::take(&mut self.jobs);
         let mut jobs = self.run_small_commands(jobs);
-        let share = jobs.len().div_ceil(self.parts.threads.max(1)).clamp(1, JOB_COMMANDS);
+        if jobs.is_empty() {
+            return;
+        }
+        let threads = self.parts.threads.max(self.parts.worker.width());
+        let share = jobs.len().div_ceil(threads.max(1)).clamp(1, JOB_COMMANDS);
         while !jobs.is_empty() {
             let rest = jobs.split_off(share.min(jobs.len()));
             let executor = self.executor.clone();

@@ -71,7 +71,7 @@ impl Pool {
 }
 
 /// Keeps the thread alive if `job` panics. The caller sees its reply channel close.
-fn run(job: Job) {
+pub(super) fn run(job: Job) {
     let _ = std::panic::catch_unwind(std::panic::AssertUnwindSafe(job));
 }
 

@@ -71,7 +71,7 @@ impl StoreHandle {
                         (store.env.clock.shift(), later(store.env.clock.unix(), GRACE));
                     let date_of =
                         |ts: Timestamp| shift.date_of(UnixMillis(ts.physical_ms())).min(limit);
-                    changes::read_dated(&*snapshot, &read, store.list_from_journal(&read), &date_of)
+                    store.read_or_recall(&*snapshot, read, &date_of)
                 };
                 self.run_on(&**pool, region, max_bytes, deadline, work).await?
             }
@@ -87,9 +87,12 @@ impl StoreHandle {
     ) -> Result<Option<OwnedSemaphorePermit>, RegionError> {
         let is_in_journal =
             |first| self.apply_shared.journal.lock().is_complete(&read.range, first);
+        let is_found = |window| self.scanned.lock().find(&read.range, window).is_some();
         let turn = match &read.query {
             HistoryQuery::Fetch { .. } | HistoryQuery::FetchWithTxns { .. } => return Ok(None),
-            HistoryQuery::List(window) if is_in_journal(window.start.ts) => return Ok(None),
+            HistoryQuery::List(window) if is_in_journal(window.start.ts) || is_found(window) => {
+                return Ok(None);
+            }
             HistoryQuery::List(_) if read.range != KeyRange::single(&read.range.start) => {
                 &self.range_list_turn
             }
@@ -148,12 +151,44 @@ impl StoreHandle {
         }
     }
 
-    fn list_from_journal(&self, read: &HistoryRead) -> Option<Listing> {
+    /// Executes `read`. A listing scans only if neither the journal nor an earlier scan has its changes.
+    fn read_or_recall(
+        &self,
+        snapshot: &dyn KvSnapshot,
+        mut read: HistoryRead,
+        date_of: &dyn Fn(Timestamp) -> UnixMillis,
+    ) -> Result<HistoryReply, StorageError> {
+        let whole = read.range.clone();
+        let Some((known, part)) = self.recall(&read) else {
+            let reply = changes::read_dated(snapshot, &read, None, date_of)?;
+            if let HistoryReply::Listed { listing, rest } = &reply
+                && listing.window().end.newest_before() <= read.view.ts
+            {
+                let end = rest.as_ref().map_or(whole.end, |rest| rest.start.clone());
+                self.scanned.lock().keep(KeyRange::new(whole.start, end), listing.clone());
+            }
+            return Ok(reply);
+        };
+        read.range = part;
+        let mut reply = changes::read_dated(snapshot, &read, Some(known), date_of)?;
+        if let HistoryReply::Listed { rest, .. } = &mut reply {
+            *rest = (read.range.end != whole.end).then(|| KeyRange::new(read.range.end, whole.end));
+        }
+        Ok(reply)
+    }
+
+    /// Returns the listing for the first part of the read's range, and that part, if they are in memory.
+    fn recall(&self, read: &HistoryRead) -> Option<(Listing, KeyRange)> {
         let HistoryQuery::List(window) = &read.query else { return None };
         let mut listing = Listing::new(window.clone(), read.max_bytes);
         let journal = self.apply_shared.journal.lock().clone();
-        let gaps = journal.list(&read.range, &mut listing);
-        gaps.is_empty().then_some(listing)
+        if journal.is_complete(&read.range, window.start.ts) {
+            journal.list(&read.range, &mut listing);
+            return Some((listing, read.range.clone()));
+        }
+        let finding = self.scanned.lock().find(&read.range, window)?;
+        let part = finding.list(&read.range, &journal, &mut listing)?;
+        Some((listing, part))
     }
 
     /// Like a lease read of all Regions that the Store leads, but without visiting those that sleep.

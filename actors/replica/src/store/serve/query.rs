@@ -56,7 +56,7 @@ impl QueryPools {
     pub(crate) fn new(env: &Env, store: StoreId, threads: usize) -> Self {
         let pool = |priority, name, coprocessor: &Arc<Coprocessor>| Pool {
             coprocessor: coprocessor.clone(),
-            worker: env.spawner.worker_at(priority, &format!("s{store}-{name}"), threads),
+            worker: env.spawner.disk_worker(priority, &format!("s{store}-{name}"), threads),
             turns: Arc::new(Semaphore::new(MAX_TASKS)),
         };
         let with_modules = pool(Priority::Low, "wasm", &Arc::default());

@@ -41,6 +41,9 @@ fn scans_of_the_history_take_turns() {
         assert!(is_served(ask(HistoryQuery::List(recent)).await), "the journal needs no turn");
         pool.resume();
         assert!(is_served(first.await) && is_served(diff.await) && is_served(waiting.await));
+
+        let _taken = world.store.range_list_turn.acquire().await;
+        assert!(is_served(ask(HistoryQuery::List(window())).await), "a repeat needs no scan");
     });
 }
 
