@@ -1,7 +1,10 @@
 //! Recordings of replicas replay to the same steps, and to the same panic.
+use crate::cluster::{SECOND, in_cluster, plan, sleep};
 use troupe_repair::replay::report;
 use troupe_storage::mutants::{Mutant, plant};
+use troupe_tests::sim::node::Plan;
 use troupe_tests::sim::run::{RunOptions, run, try_run};
+use troupe_types::NodeId;
 
 /// Set `REPLAY_SEEDS` for a longer run after a change to the core's state.
 #[test]
@@ -34,4 +37,13 @@ fn a_failing_seed_replays_to_its_panic_until_the_bug_is_fixed() {
     plant(Some(Mutant::SendBeforePersist));
     let verdict = report(&file, false).unwrap().verdict.unwrap_err();
     assert!(verdict.contains("has a different result"), "{verdict}");
+}
+
+#[test]
+fn only_a_sample_of_many_replicas_is_recorded() {
+    let many = Plan { regions: 100, records: true, sleep_after: 600 * SECOND, ..plan(1) };
+    in_cluster(many, |cluster| async move {
+        sleep(5 * SECOND).await;
+        assert_eq!(cluster.service(NodeId(1)).env().observer.tapes(), 64);
+    });
 }

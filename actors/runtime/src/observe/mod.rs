@@ -11,6 +11,7 @@
 //! | [`requests`] | recent slow, failed and traced requests |
 //! | [`queries`] | the text of recent slow queries |
 //! | [`health`] | whether its Stores are sick |
+//! | [`memory`] | how close it is to its limit |
 //! | [`vitals`] | the node's clock and certificate |
 //! | [`gather`] | traces that wait to be kept or exported |
 //! | [`methods`] | counts the requests of TiKV's clients |
@@ -27,6 +28,7 @@ pub mod health;
 pub mod histogram;
 pub mod history;
 pub mod log;
+pub mod memory;
 pub mod methods;
 pub mod pulse;
 pub mod queries;
@@ -139,6 +141,7 @@ pub struct Observer {
     pub contention: contention::ContentionLog,
     pub queries: QueryLog,
     pub health: health::HealthBoard,
+    pub memory: memory::MemoryBoard,
     /// Shared by all nodes in a process.
     pub log: Arc<LogRing>,
     pub archive: Option<Arc<dyn Archive>>,
@@ -164,6 +167,13 @@ impl Observer {
     #[must_use]
     pub fn new(log: Arc<LogRing>, archive: Option<Arc<dyn Archive>>) -> Self {
         Self { log, archive, ..Self::default() }
+    }
+
+    /// Returns how many actors have a tape.
+    #[must_use]
+    pub fn tapes(&self) -> usize {
+        // Each tape holds a clone.
+        Arc::strong_count(&self.tape_bytes) - 1
     }
 
     /// Returns the histogram for the Raft log syncs of the Store called `store`.

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use troupe_runtime::cell::recorder::Recorder;
 use troupe_runtime::cell::{Cx, Message as _};
 use troupe_runtime::env::Env;
+use troupe_runtime::registry::ActorEntry;
 use troupe_types::StoreId;
 
 /// A checkpoint is due after this many steps, or after inputs of this size.
@@ -15,6 +16,9 @@ const CHECKPOINT_STEPS: u32 = 256;
 const CHECKPOINT_BYTES: u64 = 256 << 10;
 /// No checkpoint is taken while the core holds more entries than this.
 const MAX_CHECKPOINT_BYTES: u64 = 2 << 20;
+/// Among thousands of replicas, tapes would cost a quarter of each write. So beyond this many on a node, only
+/// replicas that have crashed get one.
+const MAX_TAPES: usize = 64;
 
 /// Steps a core, and records enough to repeat its last steps.
 #[derive(Default)]
@@ -39,7 +43,7 @@ impl StepRecorder {
         cx: &Cx<'_, RegionPeer>,
     ) {
         let (env, tape) = (cx.env(), &cx.entry().recorder);
-        self.checkpoint_if_due(core, env, tape);
+        self.checkpoint_if_due(core, env, cx.entry());
         self.is_in_batch = !matches!(input, Input::Flush);
         let (now, shared_memory) = (env.now(), core.shared_memory());
         self.write(tape, input.bytes() as u64, &Event::Input { now, shared_memory, input: &input });
@@ -56,14 +60,16 @@ impl StepRecorder {
         stepped.unwrap_or_else(|panic| resume_unwind(panic));
     }
 
-    fn checkpoint_if_due(&mut self, core: &RegionCore<Waiter>, env: &Env, tape: &Recorder) {
+    fn checkpoint_if_due(&mut self, core: &RegionCore<Waiter>, env: &Env, actor: &ActorEntry) {
         self.steps_to_checkpoint = self.steps_to_checkpoint.saturating_sub(1);
         let is_large = self.bytes_since_checkpoint >= CHECKPOINT_BYTES;
         let is_due = self.steps_to_checkpoint == 0 || is_large;
         // A core that holds many entries is saved less often, so that it costs no more than its inputs.
         let affordable = self.bytes_since_checkpoint.clamp(CHECKPOINT_BYTES, MAX_CHECKPOINT_BYTES);
         if is_due && !self.is_in_batch && core.can_be_saved(affordable) {
-            let is_recording = tape.checkpoint(env, core);
+            let may_record =
+                self.is_recording || actor.restarts() > 0 || env.observer.tapes() < MAX_TAPES;
+            let is_recording = may_record && actor.recorder.checkpoint(env, core);
             *self = Self { is_recording, steps_to_checkpoint: CHECKPOINT_STEPS, ..Self::default() };
             self.note_stores(core);
         }
