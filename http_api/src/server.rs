@@ -27,6 +27,7 @@ use troupe_actors::transport::tls::{Port, Stream};
 
 /// Grace period for in-flight requests at shutdown.
 const STOP_SECONDS: u64 = 10;
+const MAX_UNSENT_BYTES: u32 = 128 << 10;
 
 impl HttpState {
     /// Builds the shared state.
@@ -183,6 +184,10 @@ async fn accept(state: &HttpState, socket: TcpStream) -> io::Result<(Stream, Arc
     }
     // Responses to a long pipeline take several writes, which Nagle's algorithm would delay.
     let _ = socket.set_nodelay(true);
+    // Otherwise the system keeps megabytes for each client that has stopped reading, and a container
+    // counts them. Data on its way is not limited, so far clients lose no speed.
+    #[cfg(target_os = "linux")]
+    let _ = socket2::SockRef::from(&socket).set_tcp_notsent_lowat(MAX_UNSENT_BYTES);
     // Added first, so that a slow handshake can be evicted like any idle connection.
     let connection = state.connections.add(&socket)?;
     let stream = match &state.parts.tls {

@@ -16,6 +16,9 @@
 //! only if all waiters together hold at most a quarter of the limit. The rest is left for requests
 //! that can make progress.
 //!
+//! A node that is short of memory [allows](MemoryLimit::allow) less than the limit. A share that is
+//! nearly alone may still have all of it, so that no legal request is too large.
+//!
 //! Responses that cannot be paged wait by the rules in `memory/unpaged.rs`.
 use parking_lot::Mutex;
 use std::fmt;
@@ -43,6 +46,8 @@ const LOCK_WAIT_DIVISOR: u64 = 4;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A user's request may not grow once the user's other requests hold the limit divided by this.
 const USER_DIVISOR: u64 = 4;
+/// A share is nearly alone if the others hold at most the limit divided by this.
+const ALONE_DIVISOR: u64 = 16;
 
 type MakeRoom = Box<dyn Fn() -> bool + Send + Sync>;
 
@@ -59,6 +64,8 @@ struct Held {
 /// A limit on the combined size of a set of shares, in bytes.
 pub struct MemoryLimit {
     max: u64,
+    /// See [`MemoryLimit::allow`].
+    allowed: AtomicU64,
     /// A share of up to this size always fits.
     small: u64,
     /// The setting that `max` comes from.
@@ -92,6 +99,7 @@ impl MemoryLimit {
     fn with(small: u64, max: u64, setting: &'static str) -> Arc<Self> {
         Arc::new(Self {
             max,
+            allowed: AtomicU64::new(max),
             small,
             setting,
             held: Mutex::default(),
@@ -109,6 +117,17 @@ impl MemoryLimit {
     pub fn when_full(&self, make_room: impl Fn() -> bool + Send + Sync + 'static) {
         // The first callback wins; a node has only one gateway.
         let _ = self.make_room.set(Box::new(make_room));
+    }
+
+    /// Lowers the limit to `bytes`, or restores it. Shares keep what they hold.
+    pub fn allow(&self, bytes: u64) {
+        self.allowed.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Returns whether a share of `bytes` fits beside `others`, if all may reach `max`.
+    fn has_room(&self, bytes: u64, others: u64, max: u64) -> bool {
+        let (total, allowed) = (others.saturating_add(bytes), self.allowed.load(Ordering::Relaxed));
+        total <= max && (total <= allowed || others <= self.max / ALONE_DIVISOR)
     }
 
     /// Creates a share for a request, which counts as in progress until the share is dropped.
@@ -168,6 +187,9 @@ impl MemoryLimit {
 
     fn full(&self) -> String {
         let Self { max, setting, .. } = self;
+        if self.allowed.load(Ordering::Relaxed) < *max {
+            return "the node is short of memory (node.memory); try again later".to_owned();
+        }
         format!("the node has reached its limit of {max} bytes ({setting}); try again later")
     }
 }
@@ -363,7 +385,7 @@ impl MemoryShare {
     ) -> Result<(), String> {
         self.check_fair(bytes)?;
         let by_others = self.limit.held.lock().waiting.saturating_sub(self.bytes());
-        if by_others.saturating_add(bytes) > self.limit.max {
+        if !self.limit.has_room(bytes, by_others, self.limit.max) {
             return Err(self.limit.full());
         }
         env.timeout(POLL_INTERVAL, returned.notified()).await;
@@ -415,18 +437,19 @@ impl MemoryShare {
         self.revoked.notified().await;
     }
 
-    /// Sets the size to `bytes` if the total stays within `max`. Shrinking always succeeds.
+    /// Sets the size to `bytes` if the total stays within `max`, or that is `u64::MAX`. Shrinking always succeeds.
     fn set(&self, bytes: u64, max: u64) -> bool {
         if self.has_turn() {
             return true;
         }
         let mut held = self.limit.held.lock();
         let before = self.bytes();
-        let after = held.all - before + bytes;
-        if bytes > before.max(self.limit.small) && after > max && self.holder != Holder::Node {
+        let is_exempt = max == u64::MAX || self.holder == Holder::Node;
+        let grows = bytes > before.max(self.limit.small);
+        if grows && !is_exempt && !self.limit.has_room(bytes, held.all - before, max) {
             return false;
         }
-        held.all = after;
+        held.all = held.all - before + bytes;
         let if_large = |bytes: u64| if bytes > MAX_WAITER_BYTES { bytes } else { 0 };
         held.large = held.large - if_large(before) + if_large(bytes);
         if self.waits.load(Ordering::Relaxed) > 0 {

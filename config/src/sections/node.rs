@@ -42,7 +42,7 @@ section! {
         /// Number of cores to size the node for. Up to 4096; 0 means those of the machine, or its
         /// container's limit.
         cores: usize = 0,
-        /// Total memory to size the node for; its caches and buffers take up to three quarters. At least
+        /// Limit on the node's memory. Close to it, caches shrink and writes are slowed, then rejected. At least
         /// 256MiB; 0 means that of the machine, or its container's limit. Set it if the machine is shared.
         memory: ByteSize = ByteSize(0),
     }

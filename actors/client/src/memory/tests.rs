@@ -155,3 +155,19 @@ async fn one_unpaged_response_at_a_time_exceeds_the_limit() {
     waiting.await.unwrap();
     assert!(second.has_turn());
 }
+
+#[test]
+fn a_node_that_is_short_of_memory_admits_one_large_share_at_a_time() {
+    let limit = MemoryLimit::new(MAX, "limits.some");
+    let (first, second) = (limit.share(), limit.share());
+    limit.allow(0);
+    first.resize(MAX / 2).expect("it is alone");
+    second.resize(SMALL).expect("it is small");
+    let refused = second.resize(2 * SMALL).unwrap_err();
+    assert!(refused.contains("node.memory"), "{refused}");
+    second.hold(2 * SMALL);
+    assert_eq!(limit.bytes(), MAX / 2 + 2 * SMALL);
+    limit.allow(u64::MAX);
+    second.resize(MAX / 2).unwrap();
+    assert!(second.resize(MAX / 2 + 1).unwrap_err().contains("limits.some"));
+}

@@ -34,6 +34,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use troupe_runtime::cell::{ActorBehavior, Cx, Mailbox, ReplyTo};
 use troupe_runtime::env::{Worker, essential};
+use troupe_runtime::observe::memory::Pressure;
 use troupe_runtime::registry::ActorId;
 use troupe_runtime::supervision::{ChildHandle, CrashRateMeter, Verdict, supervise_on};
 use troupe_transport::OutgoingSnapshot;
@@ -318,6 +319,7 @@ impl Store {
     fn check_health(&self) {
         let (now, observer) = (self.parts.env.now(), &self.parts.env.observer);
         self.parts.governor.lock().tick(now, [observer.reads.counts(), observer.writes.counts()]);
+        self.peer_parts.memory.withdraw(observer.memory.pressure() > Pressure::None);
         let (space, engine) = (self.parts.space.clone(), self.parts.engine.clone());
         let meters = self.parts.meters.clone();
         self.space_checker.run(essential("the disk space check", move || {

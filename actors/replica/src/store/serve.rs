@@ -40,6 +40,7 @@ mod last_locks;
 mod lend;
 mod locks;
 mod middle;
+mod pressure;
 mod query;
 mod read_index;
 mod remains;
@@ -271,6 +272,7 @@ impl StoreHandle {
         command: WriteCommand,
         deadline: Moment,
     ) -> RegionResult {
+        self.admit_write(target.region, || command.stores_values(), deadline).await?;
         let _open = self.router.writes.begin(target.region)?;
         let handle = self.peer(target)?;
         // A leader with a full disk steps down. Once it has, let the replica return `NotLeader`:

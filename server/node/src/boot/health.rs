@@ -12,6 +12,7 @@ use troupe_actors::replica::consistency::CheckStats;
 use troupe_actors::replica::router::PeerHandle;
 use troupe_actors::replica::store::inbox::LocalStores;
 use troupe_actors::runtime::env::Env;
+use troupe_actors::runtime::observe::memory::MemoryBoard;
 use troupe_actors::transport::Tls;
 use troupe_http_api::{ReadyChecks, Sample, SampleKind};
 use troupe_types::check::CheckOutcome;
@@ -215,7 +216,20 @@ fn certificate_expiry(tls: &Tls) -> Sample {
     Sample { labels: Vec::new(), ..sample("", metric, tls.certificate().valid_until.get() / 1000) }
 }
 
-/// Returns the GC, certificate, encryption and Store metrics for `/metrics`.
+fn memory(board: &MemoryBoard) -> [Sample; 2] {
+    let used = "Memory that counts towards node.memory.";
+    let pressure = "1 while writes are slowed for lack of memory, and 2 while they are rejected.";
+    [
+        ("troupe_memory_used_bytes", used, board.used_bytes()),
+        ("troupe_memory_pressure", pressure, board.pressure() as u64),
+    ]
+    .map(|(name, help, value)| Sample {
+        labels: Vec::new(),
+        ..sample("", (name, help, SampleKind::Gauge), value)
+    })
+}
+
+/// Returns the GC, certificate, encryption, memory and Store metrics for `/metrics`.
 pub(super) fn figures(
     stores: &LocalStores,
     collector: &GcHandle,
@@ -225,6 +239,7 @@ pub(super) fn figures(
     let mut samples = collection(collector);
     samples.extend(tls.map(certificate_expiry));
     samples.extend(keys.samples());
+    samples.extend(stores.iter().take(1).flat_map(|store| memory(&store.env.observer.memory)));
     for store in stores.iter() {
         let id = store.id.to_string();
         let log = store.log.figures();

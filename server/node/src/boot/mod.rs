@@ -17,6 +17,7 @@
 //! | `archive.rs`, `otlp.rs`, `audit.rs` | where recordings, traces and audit events go |
 //! | `options.rs`, `sizing.rs` | each component's options; the node's threads and budgets |
 //! | `limits.rs` | refusing to start with too few files or threads |
+//! | `memory/` | keeping the process within `node.memory` |
 //! | `usage.rs` | how busy the threads are, for splits by load |
 mod access;
 mod archive;
@@ -29,6 +30,7 @@ mod health;
 mod identity;
 mod late;
 pub mod limits;
+mod memory;
 mod options;
 mod otlp;
 mod outage;
@@ -187,6 +189,7 @@ pub fn run(boot: BootConfig) -> ExitCode {
         let marks = config.node.data.first().cloned();
         strays::check_not_expected(&env, &boot, &listeners.grpc).await?;
         let server = Server::start(env.clone(), boot, listeners).await?;
+        let _warden = memory::start(server.node(), &config);
         tracing::info!(%url, "listening");
         let forget = clear_marks_when_healthy(marks, env);
         actix_rt::spawn(forget);

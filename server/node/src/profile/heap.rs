@@ -63,6 +63,16 @@ pub fn keep_freed_memory() {
     mi_option_set_default(PURGE_DELAY, 250);
 }
 
+/// Returns freed memory to the system now. RocksDB uses libc's allocator, which would never do so.
+pub(crate) fn release_freed_memory() {
+    mi_collect(true);
+    #[cfg(target_env = "gnu")]
+    // SAFETY: it only gives up pages that no allocation uses.
+    unsafe {
+        libc::malloc_trim(0);
+    }
+}
+
 // SAFETY: mimalloc serves every call with the requested layout. The sampling neither allocates nor unwinds.
 unsafe impl GlobalAlloc for SampledAllocator {
     #[inline]

@@ -4,6 +4,7 @@ mod names;
 
 pub use heap::SampledAllocator;
 pub use heap::keep_freed_memory;
+pub(crate) use heap::release_freed_memory;
 
 use std::time::Duration;
 use tokio::sync::Mutex;

@@ -13,13 +13,14 @@
 //! are persisted and applied, and a replica that holds little can always proceed.
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 /// The total bytes of entries held by a Store's replicas, and the limit on that total.
 #[derive(Debug, Default)]
 pub struct EntryMemory {
     limit: u64,
     held: AtomicU64,
+    is_withdrawn: AtomicBool,
 }
 
 impl EntryMemory {
@@ -30,13 +31,19 @@ impl EntryMemory {
     }
 
     pub(super) fn holding(limit: u64, held: u64) -> Arc<Self> {
-        Arc::new(Self { limit, held: AtomicU64::new(held) })
+        Arc::new(Self { limit, held: AtomicU64::new(held), is_withdrawn: false.into() })
     }
 
-    /// Returns the bytes held by all replicas.
+    /// Takes the whole budget away while the node is short of memory, or gives it back.
+    pub fn withdraw(&self, is_withdrawn: bool) {
+        self.is_withdrawn.store(is_withdrawn, Ordering::Relaxed);
+    }
+
+    /// Returns the bytes held by all replicas. A withdrawn budget counts as held, so that recordings have it.
     #[must_use]
     pub fn held(&self) -> u64 {
-        self.held.load(Ordering::Relaxed)
+        let withdrawn = if self.is_withdrawn.load(Ordering::Relaxed) { self.limit } else { 0 };
+        self.held.load(Ordering::Relaxed).saturating_add(withdrawn)
     }
 
     /// Returns whether usage exceeds the limit.

@@ -221,3 +221,18 @@ fn a_snapshot_replaces_the_apply_backlog() {
     assert_eq!(cluster.node(2).commands.last(), Some(&put("c", "after")));
     assert_eq!(memory.held(), 0);
 }
+
+#[test]
+fn writes_go_on_while_the_budget_is_withdrawn() {
+    for store in [1, 2] {
+        let (mut cluster, memory) = with_limit(store);
+        memory.withdraw(true);
+        for n in 0..5 {
+            cluster.write(1, large(n));
+        }
+        cluster.tick(&[1], 2);
+        assert_eq!(memory.held(), LIMIT, "store {store} has applied and dropped every entry");
+        memory.withdraw(false);
+        assert_eq!(memory.held(), 0);
+    }
+}

@@ -120,6 +120,7 @@ impl StoreHandle {
         hints: ClientHints,
         deadline: Moment,
     ) -> RegionResult {
+        self.admit_write(target.region, || command.stores_values(), deadline).await?;
         let _open = self.router.writes.begin(target.region)?;
         // Reject an unknown Region without involving the scheduler.
         self.peer(target)?;

@@ -431,3 +431,22 @@ fn a_leader_transfer_replicates_locks_and_reopens_the_region_if_rejected() {
         assert_eq!(world.txn(lock(&["c"], 10, None)).await, "locked by 20");
     });
 }
+
+#[test]
+fn a_node_without_memory_rejects_values_but_lets_transactions_finish() {
+    use troupe_runtime::observe::memory::Pressure;
+    run(|env| async {
+        let world = World::with_real_commands(env).await;
+        world.env.observer.memory.post(0, Pressure::Slowing);
+        let began = world.env.now();
+        assert!(world.txn(prewrite(&["a"], 10, false)).await.starts_with("Prewritten"));
+        assert!(world.env.now().since(began) >= Duration::from_millis(50));
+
+        world.env.observer.memory.post(0, Pressure::Refusing);
+        let refused = world.serve(RegionBody::Txn(Box::new(prewrite(&["b"], 20, false)))).await;
+        let what = troupe_types::error::BusyReason::Node;
+        assert_eq!(refused, Err(RegionError::ServerIsBusy { what, backoff_ms: 10 }));
+        assert_eq!(world.txn(commit(&["a"], 10)).await, "Done");
+        assert_eq!([world.get("a", 30).await, world.get("b", 30).await], ["of 11", "nothing"]);
+    });
+}
