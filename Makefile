@@ -59,7 +59,7 @@ SEARCHES := mutants:: leases::planted::
 FEW_SEEDS := SIM_SEEDS=4 LEASE_SEEDS=200 MODEL_SEEDS=20 RECOVERY_SEEDS=2
 
 .PHONY: help setup run test test-long test-binaries test-sources test-foreground test-background test-unit test-builds test-simulated test-clients test-tidb test-upgrade test-install dist pgo instructions test-ui check fmt fmt-check lint lint-scripts unit integration mutants scenarios scenario \
-	sim sim-one queries placement bench bench-txn bench-quick bench-split bench-tails bench-sick bench-growth bench-idle bench-query bench-watch bench-backup bench-bulk bench-cores bench-sql bench-ticdc bench-tikv-cdc bench-log-backup bench-trace crash replace golden-update deny doctor fuzz supply-chain
+	sim sim-one queries placement bench bench-txn bench-quick bench-split bench-tails bench-sick bench-growth bench-idle bench-query bench-watch bench-backup bench-bulk bench-cores bench-nodes bench-sql bench-ticdc bench-tikv-cdc bench-log-backup bench-trace crash replace golden-update deny doctor fuzz supply-chain
 
 help: ## print this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -268,9 +268,13 @@ bench-bulk: ## measure restores, drops, collection and growth: ARGS="--old BINAR
 	$(RELEASE)
 	python3 -B tests/bench/bulk.py "$(RELEASE_DIR)/troupe" "$(BENCH_DIR)" $(ARGS)
 
-bench-cores: ## show each thread's share of the CPU as for 16 cores, and uncached gets by pool size: [ARGS="pool --seconds 3"]
+bench-cores: ## show each thread's share of the CPU as for 16 cores, and uncached gets on a slow disk: [ARGS="pool --seconds 3"]
 	$(RELEASE_WITH_BENCH)
 	python3 -B tests/bench/cores.py "$(TROUPE_BENCH)" "$(BENCH_DIR)" $(ARGS)
+
+bench-nodes: ## grow from 3 to 30 nodes under load, kill a zone, and shrink again: [ARGS="--sizes 3 9 --regions 2000"]
+	$(RELEASE)
+	python3 -B tests/bench/nodes.py "$(RELEASE_DIR)/troupe" "$(BENCH_DIR)" $(ARGS)
 
 bench-sql: ## run sysbench, TPC-C and TPC-H through TiDB: ARGS="--tidb BINARY --quick"; ARGS=--help lists the rest
 	$(RELEASE)
