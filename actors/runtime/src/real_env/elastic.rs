@@ -3,7 +3,7 @@
 //! With one thread for each core, a disk would get only that many reads at a time. With many threads,
 //! jobs that need only the CPU would crowd out the actors. So the worker measures how much of their
 //! time its jobs sleep: if that is three quarters, it runs four for each core.
-use super::threads::Threads;
+use super::threads::{Threads, run};
 use super::{SystemClock, thread_cpu_time};
 use crate::env::{Clock, Job, Priority, Worker};
 use parking_lot::Mutex;
@@ -28,7 +28,7 @@ impl Times {
     /// Runs `job`, and measures it.
     fn of(job: Job) -> Self {
         let (began, cpu_time, sleeps) = (SystemClock.now(), thread_cpu_time(), thread_sleeps());
-        super::threads::run(job);
+        run(job);
         let working = thread_cpu_time().saturating_sub(cpu_time);
         // Otherwise the rest was spent waiting for a core, and more threads would make that worse.
         let has_slept = thread_sleeps() > sleeps;
@@ -142,9 +142,16 @@ impl Shared {
             };
             // After a job, the width may have grown. Each extra thread then brings the next.
             let added = (last.is_some() || is_extra).then(|| self.add_thread(&mut state)).flatten();
+            // Measuring takes system calls, and the width matters only if no usual thread is free.
+            let is_measured = is_extra || state.active[0] == self.cores;
             drop(state);
             added.inspect(|is_extra| self.wake(*is_extra));
-            last = Some(Times::of(job));
+            last = if is_measured {
+                Some(Times::of(job))
+            } else {
+                run(job);
+                None
+            };
         }
     }
 }

@@ -189,12 +189,13 @@ pub fn run(boot: BootConfig) -> ExitCode {
         let marks = config.node.data.first().cloned();
         strays::check_not_expected(&env, &boot, &listeners.grpc).await?;
         let server = Server::start(env.clone(), boot, listeners).await?;
-        let _warden = memory::start(server.node(), &config);
+        let warden = memory::start(server.node(), &config);
         tracing::info!(%url, "listening");
         let forget = clear_marks_when_healthy(marks, env);
         actix_rt::spawn(forget);
         shutdown_signal().await;
         stop(server).await;
+        warden.stop();
         Ok::<(), BootError>(())
     });
     match result {

@@ -27,7 +27,9 @@ fn it_narrows_again_when_jobs_stop_sleeping() {
 fn sixteen_sleeping_jobs_run_at_once_on_two_cores() {
     let worker = Elastic::start("test", 2, Priority::Normal);
     let ((done, results), all) = (channel(), Arc::new(Barrier::new(16)));
-    worker.run(Box::new(|| std::thread::sleep(Duration::from_millis(200))));
+    for _ in 0..2 {
+        worker.run(Box::new(|| std::thread::sleep(Duration::from_millis(200))));
+    }
     for _ in 0..16 {
         let (done, all) = (done.clone(), all.clone());
         worker.run(Box::new(move || done.send(all.wait()).unwrap()));
