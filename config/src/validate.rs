@@ -379,6 +379,7 @@ fn limits(limits: &LimitsConfig, findings: &mut Findings) {
     findings.require(fits, "limits.deadline-max", problem);
     findings.timer("limits.body-base", limits.body_base);
     findings.timer("limits.export-pause", limits.export_pause);
+    findings.timer("limits.bulk-latency", limits.bulk_latency);
     let some = limits.body_min_rate.bytes() >= 1;
     findings.require(some, "limits.body-min-rate", "must be at least 1");
     findings.count("limits.in-flight-requests", limits.in_flight_requests);

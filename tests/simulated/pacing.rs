@@ -45,12 +45,25 @@ fn debt_on_a_majority_stops_bulk_writes_and_nothing_else() {
 fn the_clients_of_another_node_slow_bulk_writes() {
     in_cluster(plan(1), |cluster| async move {
         let busy = cluster.service(NodeId(2));
-        for _ in 0..100 {
-            (0..50).for_each(|_| busy.env().observer.reads.record(millis(1)));
-            sleep(millis(100)).await;
-        }
-        // At a fifth of the time, a write begins every 250 ms.
-        assert_eq!(turns(&cluster, NodeId(1)).await, Ok(9));
+        // Returns the turns in the last two of eight seconds.
+        let beside = async |latency| {
+            let clients = async {
+                for _ in 0..90 {
+                    (0..50).for_each(|_| busy.env().observer.reads.record(latency));
+                    sleep(millis(100)).await;
+                }
+            };
+            let load = async {
+                for _ in 0..3 {
+                    turns(&cluster, NodeId(1)).await.unwrap();
+                }
+                turns(&cluster, NodeId(1)).await.unwrap()
+            };
+            tokio::join!(load, clients).0
+        };
+        assert!(beside(millis(30)).await >= 30, "the clients are within their budget");
+        // At a quarter of the time, a write begins every 200 ms.
+        assert!((9..=11).contains(&beside(millis(60)).await));
         sleep(15 * SECOND).await;
         assert!(turns(&cluster, NodeId(1)).await.unwrap() >= 30);
     });

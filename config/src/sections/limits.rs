@@ -84,6 +84,10 @@ section! {
         /// for base64. One response to a TiKV client at a time may take up to four times as much.
         /// Sized for the node.
         in_flight_bytes: ByteSize = ByteSize::mib(256),
+        /// The p99 latency that this node's clients tolerate during an import, restore or index build.
+        /// Such work slows down to keep it, but to no less than a quarter of the time.
+        #[serde(with = "crate::units::duration")]
+        bulk_latency: Duration = Duration::from_millis(50),
     }
 }
 

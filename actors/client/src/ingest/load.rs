@@ -172,13 +172,7 @@ impl Load<'_> {
     async fn take_turn(&self, share: &mut Share) -> Result<(), Stop> {
         let first = &self.rows[share.unsent[0]].key;
         let turn = self.ingester.client.bulk_turn(first, self.options).await?;
-        for _ in 0..turn.portion.rounds {
-            self.send_round(share, turn.portion.bytes).await?;
-            if share.unsent.is_empty() {
-                break;
-            }
-        }
-        Ok(())
+        self.send_round(share, turn.max_bytes).await
     }
 
     /// Makes one attempt to write the first unsent rows, with one piece for each of their Regions.

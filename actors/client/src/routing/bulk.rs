@@ -1,6 +1,6 @@
 //! Gives out turns for bulk writes, at the pace that the Stores ask for. Nothing else takes a turn, so
 //! commits, rollbacks and PD never wait here.
-use super::core::pacer::{Pacer, Portion, patience};
+use super::core::pacer::{Pacer, patience, turn_bytes};
 use super::{Causes, RegionClient};
 use crate::{CallOptions, ServiceError};
 use futures::future::join_all;
@@ -32,7 +32,7 @@ pub struct BulkTurn {
     pacer: Arc<Mutex<Pacer>>,
     env: Env,
     began: Moment,
-    pub(crate) portion: Portion,
+    pub(crate) max_bytes: usize,
 }
 
 impl Drop for BulkTurn {
@@ -59,8 +59,7 @@ impl RegionClient {
                 .try_begin(now, if insists { Share::UNLIMITED } else { pace.share() })
             {
                 let (pacer, env) = (self.pacer.clone(), self.env.clone());
-                let portion = Portion::at(pace, options.deadline.since(now));
-                return Ok(BulkTurn { pacer, env, began: now, portion });
+                return Ok(BulkTurn { pacer, env, began: now, max_bytes: turn_bytes(pace) });
             }
             if now >= give_up && pace.engine == Share::NONE {
                 return Err(ServiceError::new(Code::ServerBusy, PAUSED));

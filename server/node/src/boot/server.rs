@@ -113,6 +113,7 @@ impl Server {
         }
         let node = Node::start(&parts)?;
         for store in node.stores.iter() {
+            store.governor.lock().tolerate(config.limits.bulk_latency);
             if let Some(gauge) = usage::gauge(&env, &config, &network.directory) {
                 store.split_check.set_gauge(gauge);
             }

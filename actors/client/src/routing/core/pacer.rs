@@ -15,8 +15,8 @@ const EXPIRY: Duration = Duration::from_secs(3);
 const MAX_PAUSE: Duration = Duration::from_secs(5);
 /// The part of a call's time that is kept for its writes.
 const RESERVE: Duration = Duration::from_secs(10);
-/// Clients that tolerate this share get files beside them.
-const FILES_SHARE: Share = Share(4000);
+/// Other clients wait while a piece crosses a link, is synced to the log or is ingested.
+const PACED_BYTES: usize = 1 << 20;
 
 /// Returns how long a write waits for its turn if its call has `left`. A call that timed out would be
 /// repeated, which only adds load.
@@ -24,30 +24,9 @@ pub(crate) fn patience(left: Duration) -> Duration {
     (left.saturating_sub(RESERVE) / 2).max(left / 16)
 }
 
-/// What a turn writes: up to `rounds` times `bytes`, one after another.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Portion {
-    pub bytes: usize,
-    pub rounds: usize,
-}
-
-impl Portion {
-    /// Too small for a file. A file holds up its Region for ten syncs, and all other writes for two.
-    const GENTLE: Self = Self { bytes: 128 << 10, rounds: 8 };
-    /// Other clients wait while a piece crosses a link or is synced to the log.
-    const PACED: Self = Self { bytes: 1 << 20, rounds: 1 };
-    const FULL: Self = Self { bytes: usize::MAX, rounds: 1 };
-
-    /// Returns the portion of a call that has `left`. Pauses only make delays rarer; smaller writes make them shorter.
-    pub(crate) fn at(pace: Pace, left: Duration) -> Self {
-        if pace.clients < FILES_SHARE && left >= RESERVE / 2 {
-            Self::GENTLE
-        } else if pace == Pace::FULL {
-            Self::FULL
-        } else {
-            Self::PACED
-        }
-    }
+/// Returns how much a turn may write. Pauses only make delays rarer; smaller writes make them shorter.
+pub(crate) fn turn_bytes(pace: Pace) -> usize {
+    if pace == Pace::FULL { usize::MAX } else { PACED_BYTES }
 }
 
 #[derive(Debug)]

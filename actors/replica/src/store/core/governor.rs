@@ -2,10 +2,9 @@
 //!
 //! The engine's share falls as compactions fall behind, and is zero before RocksDB would slow everyone.
 //!
-//! The clients' share follows the latencies at this node's gateway. While no bulk work runs, the governor
-//! learns their quiet p99. During bulk work, each request that takes much longer lowers the share, and each
-//! other one raises it a little, so that 0.8% of reads or of writes end up slow. Without clients there is no limit.
-use std::collections::VecDeque;
+//! The clients' share follows the latencies at this node's gateway. During bulk work, each request that
+//! comes close to the tolerated latency lowers the share, and each other one raises it a little, so that
+//! 0.5% of reads or of writes end up slow. Without clients there is no limit.
 use std::time::Duration;
 use troupe_runtime::observe::histogram::Counts;
 use troupe_types::Moment;
@@ -14,14 +13,16 @@ use troupe_types::bulk::{Pace, Share};
 /// Bulk work is slowed, and then stopped, at these percentages of the debt that stalls the engine.
 const SLOW_DEBT: u64 = 50;
 const STOP_DEBT: u64 = 80;
-/// The share at which bulk work starts beside clients, and the one that it always keeps.
-const FIRST_SHARE: Share = Share(200);
-const MIN_SHARE: Share = Share(30);
-/// A request is slow if it takes twice the quiet p99 plus this. Any busy thread causes shorter delays,
-/// and they vanish in a client's round trip.
-const JITTER_US: u64 = 1000;
-/// How many of a million requests may be slow.
-const SLOW_TARGET: u64 = 8_000;
+/// Beside clients, bulk work starts with two writes at once: one is built while the other is applied.
+const FIRST_SHARE: Share = Share(2000);
+/// The share that bulk work keeps even if clients are slow, as they may be for other reasons.
+const MIN_SHARE: Share = Share(250);
+/// Beside clients, the share stays below unlimited, because gateways then send smaller files.
+const MAX_SHARE: Share = Share(15_000);
+/// The default of `limits.bulk-latency`.
+const DEFAULT_LATENCY: Duration = Duration::from_millis(50);
+/// How many of a million requests may be slow. Half of what a p99 allows, since they come in bursts.
+const SLOW_TARGET: u64 = 5_000;
 /// In the same unit. With this much, a tick without slow requests raises the share by a quarter.
 const INERTIA: u64 = 4 * SLOW_TARGET;
 /// With more slow requests than this, the share drops at once.
@@ -32,15 +33,8 @@ const FULL_SAMPLE: u64 = 150;
 const MIN_RATE: u64 = 50;
 /// The same limit if some request is in progress half of the time.
 const MIN_BUSY_RATE: u64 = 10;
-/// The quiet p99 is that of the latest ticks, if they had enough requests.
-const QUIET_TICKS: usize = 10;
-const MIN_QUIET_REQUESTS: u64 = 20;
 /// Bulk work has ended if no gateway has asked for this long.
 const IDLE_AFTER: Duration = Duration::from_secs(3);
-/// If the quiet p99 is unknown or out of reach, bulk work pauses so that it can be measured.
-const PAUSE_TICKS: u8 = 3;
-const PAUSE_INTERVAL: Duration = Duration::from_secs(60);
-const MAX_FUTILE_TICKS: u8 = 10;
 
 /// The latencies of reads and of writes.
 pub(crate) type Latencies = [Counts; 2];
@@ -51,13 +45,10 @@ pub struct Governor {
     pace: Pace,
     ticked: Moment,
     totals: Latencies,
-    quiet: VecDeque<Latencies>,
+    /// The p99 that clients tolerate.
+    latency: Duration,
     had_clients: bool,
     bulk_until: Moment,
-    /// Consecutive ticks in which clients were slow even at [`MIN_SHARE`].
-    futile_ticks: u8,
-    pause_ticks: u8,
-    next_pause: Moment,
 }
 
 impl Governor {
@@ -66,13 +57,15 @@ impl Governor {
             pace: Pace::FULL,
             ticked: now,
             totals: Latencies::default(),
-            quiet: VecDeque::new(),
+            latency: DEFAULT_LATENCY,
             had_clients: false,
             bulk_until: now,
-            futile_ticks: 0,
-            pause_ticks: 0,
-            next_pause: now,
         }
+    }
+
+    /// Sets the p99 that the node's clients tolerate during bulk work.
+    pub const fn tolerate(&mut self, latency: Duration) {
+        self.latency = latency;
     }
 
     /// Returns the limits on the bulk work that is running. There are none without such work.
@@ -105,57 +98,31 @@ impl Governor {
         let may_be_clients = if is_quiet { rate >= MIN_BUSY_RATE } else { self.had_clients };
         self.had_clients = rate >= MIN_RATE || (are_waiting && may_be_clients);
         (self.ticked, self.totals) = (now, totals);
-        self.pace.clients = if is_quiet || self.pause_ticks > 0 {
-            self.learn(recent)
-        } else if self.had_clients {
-            self.steer(&recent)
-        } else {
+        self.pace.clients = match (self.had_clients, is_quiet) {
+            (true, true) => FIRST_SHARE,
+            (true, false) => self.steer(&recent),
+            (false, true) => Share::UNLIMITED,
             // Not all at once: the clients may only have been stuck for a tick.
-            Share(self.pace.clients.0 * 8).clamp(Share::SERIAL, Share::UNLIMITED)
+            (false, false) => Share(self.pace.clients.0 * 8).clamp(Share::SERIAL, Share::UNLIMITED),
         };
     }
 
-    fn learn(&mut self, recent: Latencies) -> Share {
-        if self.pause_ticks == PAUSE_TICKS {
-            // Bulk writes were still in flight.
-            self.quiet.clear();
-        } else {
-            self.quiet.push_front(recent);
-            self.quiet.truncate(QUIET_TICKS);
-        }
-        self.pause_ticks = self.pause_ticks.saturating_sub(1);
-        match (self.pause_ticks, self.had_clients) {
-            (0, true) => FIRST_SHARE,
-            (0, false) => Share::UNLIMITED,
-            _ => Share::NONE,
-        }
-    }
-
-    fn steer(&mut self, recent: &Latencies) -> Share {
-        let slow = [0, 1].map(|kind| self.slow_per_million(kind, &recent[kind]));
-        let is_unknown =
-            (0..2).any(|kind| slow[kind].is_none() && recent[kind].total() >= MIN_QUIET_REQUESTS);
+    fn steer(&self, [reads, writes]: &Latencies) -> Share {
         let share = self.pace.clients;
-        let sample = recent[0].total().max(recent[1].total()).min(FULL_SAMPLE);
+        let sample = reads.total().max(writes.total()).min(FULL_SAMPLE);
         let allowed = SLOW_TARGET * sample / FULL_SAMPLE;
-        let next = Share(match slow.into_iter().flatten().max().unwrap_or_default() {
-            slow if slow > SLOW_ALARM => share.min(Share::SERIAL).0 / 4,
+        let next = match self.slow_per_million(reads).max(self.slow_per_million(writes)) {
+            slow if slow > SLOW_ALARM => share.min(FIRST_SHARE).0 / 2,
             slow => (u64::from(share.0) * (INERTIA + allowed)).div_ceil(INERTIA + slow) as u32,
-        });
-        self.futile_ticks = if next < MIN_SHARE { self.futile_ticks.saturating_add(1) } else { 0 };
-        if (is_unknown || self.futile_ticks >= MAX_FUTILE_TICKS) && self.ticked >= self.next_pause {
-            (self.pause_ticks, self.next_pause) = (PAUSE_TICKS, self.ticked.after(PAUSE_INTERVAL));
-            return Share::NONE;
-        }
-        next.clamp(MIN_SHARE, Share::UNLIMITED)
+        };
+        Share(next).clamp(MIN_SHARE, MAX_SHARE)
     }
 
-    /// Returns how many of a million `recent` requests were slow, if the quiet p99 is known.
-    fn slow_per_million(&self, kind: usize, recent: &Counts) -> Option<u64> {
-        let quiet = self.quiet.iter().fold(Counts::default(), |sum, it| sum.plus(&it[kind]));
-        let p99 = quiet.percentile_us(99).filter(|_| quiet.total() >= MIN_QUIET_REQUESTS)?;
-        let slow = recent.total() - recent.below(2 * p99 + JITTER_US);
-        Some(slow * 1_000_000 / recent.total().max(FULL_SAMPLE))
+    fn slow_per_million(&self, recent: &Counts) -> u64 {
+        // The histogram may round this up by a quarter.
+        let threshold_us = (self.latency * 4 / 5).as_micros() as u64;
+        let slow = recent.total() - recent.below(threshold_us);
+        slow * 1_000_000 / recent.total().max(FULL_SAMPLE)
     }
 }
 

@@ -57,13 +57,9 @@ fn pacing_leaves_a_call_time_for_its_writes() {
 }
 
 #[test]
-fn clients_get_no_files_beside_them_unless_they_tolerate_much_or_time_is_short() {
-    let portion = |engine, clients, seconds| {
-        Portion::at(Pace { engine, clients }, Duration::from_secs(seconds))
-    };
-    assert_eq!(portion(Share::UNLIMITED, Share::SERIAL, 14), Portion::GENTLE);
-    assert_eq!(portion(Share::UNLIMITED, Share::SERIAL, 4), Portion::PACED);
-    assert_eq!(portion(Share::UNLIMITED, FILES_SHARE, 14), Portion::PACED);
-    assert_eq!(portion(Share::SERIAL, Share::UNLIMITED, 14), Portion::PACED);
-    assert_eq!(portion(Share::UNLIMITED, Share::UNLIMITED, 14), Portion::FULL);
+fn a_paced_turn_writes_less_but_enough_for_a_file() {
+    let bytes = |engine, clients| turn_bytes(Pace { engine, clients });
+    assert_eq!(bytes(Share::UNLIMITED, Share(250)), 1 << 20);
+    assert_eq!(bytes(Share::SERIAL, Share::UNLIMITED), 1 << 20);
+    assert_eq!(bytes(Share::UNLIMITED, Share::UNLIMITED), usize::MAX);
 }

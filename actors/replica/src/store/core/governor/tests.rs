@@ -1,4 +1,4 @@
-//! Runs the governor against a model of a node, in which bulk work makes some requests ten times slower.
+//! Runs the governor against a model of a node, in which bulk work delays some requests.
 use super::*;
 use troupe_runtime::observe::histogram::Histogram;
 
@@ -8,8 +8,11 @@ struct Node {
     writes: Histogram,
     rate: u64,
     latency: Duration,
-    /// How many of a thousand requests are slow at [`Share::SERIAL`].
+    delay: Duration,
+    /// How many of a thousand requests are delayed at [`Share::SERIAL`].
     harm: u64,
+    /// Millionths of a delayed request.
+    owed: u64,
 }
 
 impl Node {
@@ -21,7 +24,9 @@ impl Node {
             writes: Histogram::default(),
             rate,
             latency,
+            delay: Duration::from_millis(60),
             harm,
+            owed: 0,
         }
     }
 
@@ -30,9 +35,13 @@ impl Node {
         let (before, mut sum) = (self.writes.counts(), 0);
         for _ in 0..seconds {
             let share = if has_bulk { self.governor.ask(self.now, 0).share().0 } else { 0 };
-            let slow = self.rate * self.harm * u64::from(share) / 1_000_000;
-            (0..self.rate)
-                .for_each(|at| self.writes.record(self.latency * if at < slow { 10 } else { 1 }));
+            // What is left of a request counts towards the next second.
+            self.owed += self.rate * self.harm * u64::from(share);
+            let slow = self.owed / 1_000_000;
+            self.owed %= 1_000_000;
+            for at in 0..self.rate {
+                self.writes.record(if at < slow { self.latency + self.delay } else { self.latency });
+            }
             self.now = self.now.after(Duration::from_secs(1));
             self.governor.tick(self.now, [Counts::default(), self.writes.counts()]);
             sum += share;
@@ -41,28 +50,29 @@ impl Node {
     }
 }
 
+const BUDGET_US: u64 = 50_000;
+
 #[test]
 fn clients_keep_their_p99_and_bulk_work_gets_what_is_left() {
-    for harm in [1, 10, 50, 200] {
-        let mut node = Node::new(2000, harm);
-        let ((quiet, _), (loaded, share)) = (node.run(5, false), node.run(120, true));
-        assert!(loaded <= 3 * quiet, "{harm}: {loaded} against {quiet}");
-        assert!(u64::from(share.0) * harm >= 4000, "{harm}: {share:?} of {}", 10_000 / harm);
+    for (rate, harm) in [(2000, 1), (2000, 5), (2000, 15), (MIN_RATE, 1), (MIN_RATE, 15)] {
+        let mut node = Node::new(rate, harm);
+        node.run(5, false);
+        let (p99, share) = node.run(120, true);
+        assert!(p99 < BUDGET_US, "{rate}, {harm}: {p99}");
+        assert!(u64::from(share.0) * harm >= 4000, "{rate}, {harm}: {share:?}");
     }
 }
 
 #[test]
-fn few_clients_keep_their_p99_too() {
-    let mut node = Node::new(MIN_RATE, 50);
-    let ((quiet, _), (loaded, share)) = (node.run(5, false), node.run(120, true));
-    assert!(loaded <= 3 * quiet && share > Share(300), "{loaded} against {quiet}, at {share:?}");
-}
-
-#[test]
-fn delays_below_a_millisecond_do_not_slow_a_load() {
-    let mut node = Node { latency: Duration::from_micros(100), ..Node::new(MIN_RATE, 1000) };
+fn delays_within_the_budget_do_not_slow_a_load() {
+    let mut node = Node { delay: Duration::from_millis(35), ..Node::new(100, 500) };
     node.run(5, false);
-    assert!(node.run(60, true).1 > Share::SERIAL);
+    assert_eq!(node.run(1, true).1, FIRST_SHARE);
+    node.run(20, true);
+    assert_eq!(node.run(60, true).1, MAX_SHARE);
+    node.governor.tolerate(Duration::from_millis(20));
+    node.run(5, true);
+    assert_eq!(node.run(60, true).1, MIN_SHARE);
 }
 
 #[test]
@@ -76,15 +86,15 @@ fn housekeeping_does_not_slow_a_load() {
 
 #[test]
 fn the_share_follows_clients_that_come_change_and_go() {
-    let mut node = Node::new(0, 20);
+    let mut node = Node::new(0, 10);
     node.run(5, true);
     node.rate = 2000;
-    node.run(1, true);
-    assert!(node.run(60, true).0 < 3000);
-    node.latency *= 5;
-    node.run(30, true);
-    let (p99, share) = node.run(30, true);
-    assert!(p99 < 15_000 && share > Share(200), "slower requests are the new normal: {share:?}");
+    node.run(2, true);
+    let (p99, share) = node.run(60, true);
+    assert!(p99 < BUDGET_US && share < Share::SERIAL, "{p99} at {share:?}");
+    node.harm = 1;
+    node.run(20, true);
+    assert!(node.run(10, true).1 > FIRST_SHARE);
     node.rate = 0;
     node.run(3, true);
     assert_eq!(node.run(1, true).1, Share::UNLIMITED);
@@ -94,14 +104,15 @@ fn the_share_follows_clients_that_come_change_and_go() {
 fn one_client_with_slow_requests_is_not_housekeeping() {
     let mut node = Node { latency: Duration::from_millis(20), ..Node::new(45, 500) };
     node.run(5, false);
-    assert!(node.run(30, true).1 <= FIRST_SHARE);
+    assert!(node.run(30, true).1 < Share::SERIAL);
 }
 
 #[test]
-fn bulk_work_never_starves() {
-    let mut node = Node::new(2000, 1000);
+fn bulk_work_keeps_a_quarter_of_the_time_and_never_pauses_for_clients() {
+    let mut node = Node { latency: Duration::from_millis(200), ..Node::new(200, 0) };
     node.run(5, false);
-    assert!(node.run(300, true).1.0 >= MIN_SHARE.0 * 9 / 10);
+    let least = (0..200).map(|_| node.run(1, true).1).min();
+    assert_eq!(least, Some(Share(250)));
 }
 
 #[test]
@@ -109,4 +120,7 @@ fn bulk_work_stops_before_the_engine_stalls() {
     let mut governor = Governor::new(Moment(0));
     let shares = [49, 50, 65, 80, 500].map(|debt| governor.ask(Moment(0), debt).share());
     assert_eq!(shares, [Share::UNLIMITED, Share::SERIAL, Share(500), Share::NONE, Share::NONE]);
+    let mut node = Node::new(2000, 0);
+    node.run(5, true);
+    assert_eq!(node.governor.ask(node.now, 80).share(), Share::NONE, "whatever clients tolerate");
 }
