@@ -5,7 +5,8 @@
   drop     loads ten million rows (1.14 GB), and drops them with UnsafeDestroyRange
   collect  updates 1% of 5 GB, restarts, and counts the bytes that garbage collection moves
   growth   compares memory and restart time at 2 and 20 GB
-  tails    compares other clients' p99 while idle, and during an import and a restore of 2 GB
+  tails    measures an import and a restore of 2 GB beside other clients, and their p99
+  order    imports the same 200 MB of CSV in several orders, and compares CPU time and memory
 
 Sizes count keys and values. Half of each value is random, so the files take a little over half as much.
 """
@@ -13,17 +14,20 @@ import argparse
 import base64
 import contextlib
 import http.client
+import itertools
 import json
 import os
 import pathlib
 import random
 import re
+import resource
 import shutil
 import statistics
 import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Callable, Iterator
 
 from changes import Node, beside_clients, head, percentile, row
 
@@ -267,13 +271,21 @@ def growth(options, folder, rows):
     return goal(f"A restart takes up to {ratio:.2f} times as long; the goal is under 2", ratio < 2) and fits
 
 
-def slowdown(node, title, rows, work):
-    """Returns how many times the p99 of puts or gets grows during `work`."""
+def rate_and_p99(node: Node, title: str, rows: Rows, work: Callable[[], object]) -> tuple[float, float]:
+    """Returns the MB/s of `work`, and the higher p99 of puts and gets beside it, in milliseconds."""
     os.sync()
-    quiet, _ = beside_clients(node, "idle", 0, lambda: time.sleep(20))
-    busy, errors = beside_clients(node, title, rows.bytes, work)
+    beside_clients(node, "idle", 0, lambda: time.sleep(5))
+    seconds: list[float] = []
+    busy, errors = beside_clients(node, title, rows.bytes, lambda: seconds.append(timed(work)))
     assert not errors, errors[0]
-    return max(float(percentile(busy[it], 0.99)) / float(percentile(quiet[it], 0.99)) for it in quiet)
+    return rows.bytes / 1e6 / seconds[0], max(float(percentile(it, 0.99)) for it in busy.values())
+
+
+def import_file(node: Node, *arguments: str) -> dict[str, object]:
+    command = [node.troupe, "--url", f"127.0.0.1:{node.port}", "--output", "json", "kv", "import", *arguments]
+    ended = subprocess.run(command, capture_output=True, check=False)
+    assert ended.returncode == 0, ended.stderr
+    return dict(json.loads(ended.stdout))
 
 
 def tails(options, folder, rows):
@@ -282,19 +294,71 @@ def tails(options, folder, rows):
         file.writelines(while_there_is_room(folder, rows.lines(range(rows.blocks))))
     head("", "seconds", "MB/s", "put p50 ms", "put p99 ms", "get p50 ms", "get p99 ms", "errors")
     with cluster(options.troupe, folder, options.nodes) as node:
-
-        def send():
-            command = [node.troupe, "--url", f"127.0.0.1:{node.port}", "kv", "import", file.name]
-            ended = subprocess.run(command, capture_output=True, check=False)
-            assert ended.returncode == 0, ended.stderr
-
-        importing = slowdown(node, "import", rows, send)
+        rate, importing = rate_and_p99(node, "import", rows, lambda: import_file(node, file.name))
         os.remove(file.name)
         node.run_job("/v1/backups", {"to": "all"})
     with cluster(options.troupe, folder, options.nodes) as node:
-        restoring = slowdown(node, "restore", rows, lambda: node.run_job("/v1/restores", {"from": "all"}))
-    text = f"p99 is {importing:.1f} times the quiet value in an import, and {restoring:.1f} in a restore; the goal is at most 3"
-    return goal(text, max(importing, restoring) <= 3)
+        _, restoring = rate_and_p99(node, "restore", rows, lambda: node.run_job("/v1/restores", {"from": "all"}))
+    is_fast = goal(f"The import runs at {rate:.0f} MB/s; the goal is at least 40", rate >= 40)
+    text = f"p99 is {importing:.0f} ms in an import, and {restoring:.0f} ms in a restore; the goal is under 50"
+    return goal(text, max(importing, restoring) < 50) and is_fast
+
+
+def shuffled(count: int) -> Iterator[int]:
+    """Yields every number below `count` in a scattered order, without holding them in memory."""
+    bits = max(2, count.bit_length())
+    mask = (1 << bits) - 1
+    for number in range(mask + 1):
+        for _ in range(2):
+            number = number * 0x9E3779B97F4A7C15 & mask
+            number ^= number >> bits // 2
+        if number < count:
+            yield number
+
+
+def nearly_sorted(count: int) -> Iterator[int]:
+    """One row in a hundred changes places with a distant one."""
+    last = (count - 1) // 100 * 100
+    return (it if it % 100 else last - it for it in range(count))
+
+
+ORDERS: dict[str, Callable[[int], Iterator[int]]] = {
+    "sorted": lambda count: iter(range(count)),
+    "shuffled": shuffled,
+    "reversed": lambda count: reversed(range(count)),
+    "nearly sorted": nearly_sorted,
+}
+
+
+def order(options: argparse.Namespace, folder: pathlib.Path, rows: Rows) -> bool:
+    # The id and the other cells take 24 bytes of a line. Notes repeat too far apart to compress.
+    length = max(1, rows.value_bytes - 10)
+    notes = [b"n" + base64.b32encode(os.urandom(length))[: length - 1] for _ in range(16_000_000 // length + 1)]
+    head("order", "seconds", "node's CPU seconds", "client's CPU seconds", "node's peak MiB", "CPU time against sorted")
+    cpu: dict[str, float] = {}
+    checksums = set()
+    for name, numbers in ORDERS.items():
+        lines = (b"k%010d,Oslo,%03d.50,%s\n" % (it, 100 + it % 900, notes[it % len(notes)]) for it in numbers(rows.count))
+        with open(folder / "rows.csv", "wb") as file:
+            file.write(b"id,city,total,note\n")
+            file.writelines(while_there_is_room(folder, map(b"".join, itertools.batched(lines, BLOCK_ROWS))))
+        os.sync()
+        with cluster(options.troupe, folder, 1) as node:
+            before, began = node.usage()[0], time.monotonic()
+            client = -sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
+            end = import_file(node, file.name, "--key", "id", "--prefix", "row/")
+            seconds = time.monotonic() - began
+            client += sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
+            assert end["rows"] == rows.count, end
+            checksums.add(end["checksum"])
+            # The compactions that an import leaves behind are part of its cost.
+            settle(node)
+            used, peak = node.usage()[0] - before, process(node, "status")["VmHWM"] >> 10
+        cpu[name] = used + client
+        row(name, f"{seconds:.1f}", f"{used:.1f}", f"{client:.1f}", peak, f"{cpu[name] / cpu['sorted']:.2f}")
+    assert len(checksums) == 1, checksums
+    ratio = max(cpu.values()) / cpu["sorted"]
+    return goal(f"The worst order takes {ratio:.2f} times the CPU time of a sorted file; the goal is at most 2", ratio <= 2)
 
 
 # The function, GB and bytes per value. Short values live in the commit records, which is collection's worst case.
@@ -304,6 +368,7 @@ PARTS = {
     "collect": (collect, 5, 240),
     "growth": (growth, 20, 1000),
     "tails": (tails, 2, 1000),
+    "order": (order, 0.2, 80),
 }
 
 

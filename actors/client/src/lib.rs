@@ -17,6 +17,7 @@
 //! | [`access`] | credentials, permissions and limits of users |
 //! | [`stop_check`] | whether the cluster can do without a node |
 //! | [`memory`] | memory limits for requests |
+//! | [`scratch`] | temporary files for uploads |
 //! | `types`, `error`, `offload`, `throttle` | what all of them share |
 #[macro_use(planted)]
 extern crate troupe_storage;
@@ -35,6 +36,7 @@ mod offload;
 pub mod pd_client;
 mod queries;
 mod routing;
+pub mod scratch;
 pub mod stop_check;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;

@@ -21,7 +21,6 @@ use crate::view::{Space, View};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::ops::Range;
-use std::os::unix::fs::FileExt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use tokio::sync::Semaphore;

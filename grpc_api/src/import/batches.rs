@@ -10,7 +10,6 @@ use crate::view::{Space, View};
 use bytes::{Buf, Bytes};
 use prost::Message;
 use std::io;
-use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use troupe_actors::client::kv_service::ServiceError;
 use troupe_types::ingest::IngestRow;

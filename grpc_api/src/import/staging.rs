@@ -1,8 +1,4 @@
-//! The files that wait for `Ingest`.
-//!
-//! They lie on the disk of the first data directory, and have no name. So the system frees one as soon
-//! as nothing refers to it, even after `kill -9`. On a node with encryption, each has a key that is
-//! never stored.
+//! The [scratch files](troupe_actors::client::scratch) that wait for `Ingest`.
 use super::blocking;
 use crate::br::Download;
 use crate::call::Call;
@@ -13,18 +9,12 @@ use crate::view::{self, Space, View};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io;
-use std::os::unix::fs::FileExt;
-use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use troupe_actors::client::kv_service::{Location, ServiceError};
+use troupe_actors::client::scratch::{ScratchDisk, ScratchFile};
 use troupe_config::Config;
-use troupe_storage::encryption::Cipher;
-use troupe_storage::space::space_of;
 use troupe_types::request::RegionTarget;
 use troupe_types::{Code, RegionEpoch};
 
@@ -61,29 +51,17 @@ pub(super) struct Staged {
 }
 
 pub(super) struct Staging {
-    disk: Arc<Disk>,
+    disk: Arc<ScratchDisk>,
     places: Arc<Semaphore>,
     pub(super) lifetime: Duration,
     /// Dropping the sender ends the file's timer.
     files: Mutex<BTreeMap<Name, (Staged, oneshot::Sender<()>)>>,
 }
 
-struct Disk {
-    folder: PathBuf,
-    is_encrypted: bool,
-    reserve_bytes: u64,
-    staged_bytes: AtomicU64,
-}
-
 impl Staging {
     pub(super) fn new(config: &Config) -> Self {
         Self {
-            disk: Arc::new(Disk {
-                folder: config.node.data.first().cloned().unwrap_or_default(),
-                is_encrypted: config.encryption.is_on(),
-                reserve_bytes: config.storage.reserve.bytes(),
-                staged_bytes: AtomicU64::new(0),
-            }),
+            disk: ScratchDisk::new(config, 0),
             places: Semaphore::new(MAX_FILES).into(),
             lifetime: config.limits.deadline_max.saturating_mul(LIFETIME_IN_DEADLINES),
             files: Mutex::default(),
@@ -99,90 +77,19 @@ impl Staging {
     }
 }
 
-/// Checks that the `staged` bytes of all files, `own` of them in the caller's, could still be ingested
-/// without bringing the Store near its `reserve`, at which it would refuse everybody's writes.
-fn check_room((total, free): (u64, u64), reserve: u64, staged: u64, own: u64) -> Result<()> {
-    let margin = 2 * reserve.min(total / 50);
-    let detail =
-        || format!("uploads take {staged} bytes, and the node's disk has only {free} left");
-    if staged + margin <= free {
-        Ok(())
-    } else if own + margin <= free + (staged - own) {
-        // There will be room once the other files have gone.
-        Err(ServiceError::new(Code::ServerBusy, detail()))
-    } else {
-        Err(ServiceError::new(Code::DiskFull, detail()))
-    }
-}
-
-fn cannot_stage(error: io::Error) -> ServiceError {
-    let is_full = error.kind() == io::ErrorKind::StorageFull;
-    let code = if is_full { Code::DiskFull } else { Code::ServerBusy };
-    ServiceError::new(code, format!("cannot stage the upload: {error}"))
-}
-
-/// A file without a name. No offset may be written twice.
-struct Unnamed {
-    file: File,
-    cipher: Cipher,
-}
-
-impl Unnamed {
-    fn create(disk: &Disk) -> io::Result<Self> {
-        let cipher = if disk.is_encrypted { Cipher::ephemeral() } else { Cipher::default() };
-        Ok(Self { file: tempfile::tempfile_in(&disk.folder)?, cipher })
-    }
-}
-
-impl FileExt for Unnamed {
-    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        let read = self.file.read_at(buffer, offset)?;
-        self.cipher.apply(offset, &mut buffer[..read]);
-        Ok(read)
-    }
-
-    fn write_at(&self, data: &[u8], offset: u64) -> io::Result<usize> {
-        if self.cipher.is_plain() {
-            return self.file.write_at(data, offset);
-        }
-        let mut encrypted = data.to_vec();
-        self.cipher.apply(offset, &mut encrypted);
-        self.file.write_at(&encrypted, offset)
-    }
-}
-
 /// A file that counts towards the limits until it is dropped.
 pub(crate) struct StagedFile {
-    file: Unnamed,
-    bytes: AtomicU64,
-    disk: Arc<Disk>,
+    file: ScratchFile,
     _place: Arc<OwnedSemaphorePermit>,
 }
 
 impl StagedFile {
-    /// Several readers may share the file, so they must name their offsets.
-    pub(crate) fn file(&self) -> &impl FileExt {
+    pub(crate) const fn file(&self) -> &ScratchFile {
         &self.file
     }
 
     pub(crate) fn bytes(&self) -> u64 {
-        self.bytes.load(Ordering::Relaxed)
-    }
-
-    fn append(&self, data: &[u8]) -> Result<()> {
-        let more = data.len() as u64;
-        let [staged, own] = [&self.disk.staged_bytes, &self.bytes]
-            .map(|count| count.fetch_add(more, Ordering::Relaxed) + more);
-        if let Some(space) = space_of(&self.disk.folder) {
-            check_room(space, self.disk.reserve_bytes, staged, own)?;
-        }
-        self.file.write_all_at(data, own - more).map_err(cannot_stage)
-    }
-}
-
-impl Drop for StagedFile {
-    fn drop(&mut self) {
-        self.disk.staged_bytes.fetch_sub(self.bytes(), Ordering::Relaxed);
+        self.file.bytes()
     }
 }
 
@@ -263,17 +170,14 @@ impl Upload {
 
     /// Returns the file, with all that has been appended.
     pub(crate) async fn flush(&mut self) -> Result<Arc<StagedFile>> {
-        let (file, data) = (self.file.clone(), std::mem::take(&mut self.buffer));
+        let (file, mut data) = (self.file.clone(), std::mem::take(&mut self.buffer));
         let (disk, place) = (self.shared.import.staging.disk.clone(), self.place.clone());
         let write = move || {
             let file = match file {
                 Some(file) => file,
-                None => {
-                    let file = Unnamed::create(&disk).map_err(cannot_stage)?;
-                    Arc::new(StagedFile { file, bytes: AtomicU64::new(0), disk, _place: place })
-                }
+                None => Arc::new(StagedFile { file: disk.create()?, _place: place }),
             };
-            file.append(&data).map(|()| file)
+            file.file.append(&mut data).map(|()| file)
         };
         let file = blocking(&self.shared, write).await?;
         Ok(self.file.insert(file).clone())
@@ -299,6 +203,3 @@ impl Upload {
         Ok(())
     }
 }
-
-#[cfg(test)]
-mod tests;

@@ -103,6 +103,10 @@ impl Reader {
         if let Step::Row { json, .. } = &step {
             self.row_bytes += json.len() as u64;
         }
+        if step == Step::End {
+            // The caller may still have all the rows to write.
+            self.context.keys = Keys::new(&self.context.settings);
+        }
         if step == Step::End && self.row_bytes == 0 {
             let is_blank = matches!(self.parser, Parser::Unknown);
             let text = if is_blank { "the file is empty" } else { "the file has no rows" };

@@ -1,6 +1,6 @@
 //! OpenAPI schemas for the lines of streamed responses.
 use super::changes::EventOut;
-use super::reply::{ExportEnd, ExportRow, ImportEnd, Progress};
+use super::reply::{ExportEnd, ExportRow, ImportEnd, ImportProgress, Progress};
 use crate::error::schema::ProblemBody;
 use utoipa::ToSchema;
 
@@ -24,16 +24,19 @@ pub enum ExportLine {
 #[derive(ToSchema)]
 #[serde(untagged)]
 pub enum ImportLine {
+    #[schema(value_type = ImportProgress)]
     Progress(Progress),
     /// The last line.
     End(ImportEnd),
     /// The last line of an import that failed.
     Broken {
         /// Why the import failed. Its `outcome` is `unknown` once any row may have been written; see `exact`.
+        /// Its `context` has the token for `resume`, if there is something to skip.
         error: ProblemBody,
         /// Number of rows written.
         rows: u64,
-        /// Number of the failed line, starting at 1. For a failed write, the first line of its batch.
+        /// Number of the failed line, starting at 1. For a failed write, the first line of its batch, or of
+        /// the rows that were sorted with it.
         line: u64,
         /// Whether `rows` counts everything that was written, as after a fault in the file. After a failed
         /// write, later rows may have been written too. Older nodes leave it out.

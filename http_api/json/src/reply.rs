@@ -290,13 +290,29 @@ pub struct ExportEnd {
     pub read_ts: Option<Decimal>,
 }
 
-/// Progress of an import.
+/// The fields that every [`ImportProgress`] has.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct Progress {
     /// Number of rows written so far.
     pub rows: u64,
     /// Total size of the keys and values written, in bytes.
     pub bytes: u64,
+}
+
+/// Progress of an import.
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = Progress)]
+pub struct ImportProgress {
+    /// Number of rows written so far.
+    pub rows: u64,
+    /// Total size of the keys and values written, in bytes.
+    pub bytes: u64,
+    /// Number of rows that have been read, and wait to be sorted. Absent if there are none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sorting: Option<u64>,
+    /// If the import is interrupted, pass this as `resume`. Absent until rows are written.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub resume: Option<String>,
 }
 
 /// The last line of an import.

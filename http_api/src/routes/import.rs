@@ -7,7 +7,7 @@ use crate::gate::audit;
 use crate::gate::body::BodyStream;
 use crate::gate::call::Call;
 use crate::json::lines::ImportLine;
-use crate::json::reply::{Hex64, ImportEnd, Progress, to_json};
+use crate::json::reply::{Hex64, ImportEnd, ImportProgress, to_json};
 use crate::json::request::ImportRow;
 use crate::operation::{
     Audience, BodyKind, Content, Operation, Param, ParamType, READ, Reply, Verb, query, schema,
@@ -80,6 +80,11 @@ const PARAMS: &[Param] = &[
         "JSON: the field whose array holds the documents, e.g. `data` or `result.items`.",
     ),
     VERIFY,
+    query(
+        "resume",
+        ParamType::Text,
+        "Continue an interrupted import, with the token from its error's `context` or its last progress line. Send the whole file again, with the same parameters.",
+    ),
 ];
 
 const IMPORT: Operation = Operation {
@@ -119,7 +124,7 @@ pub const OPERATIONS: &[Operation] = &[
                 application/x-ndjson`), and may be of any length. The response has a progress line about every \
                 second; the last line is `{\"done\":true,…}` with the checksum of the imported rows, or \
                 `{\"error\":{…},\"rows\":…,\"line\":…,\"exact\":…}`. An import is not atomic: rows before a bad line are \
-                written, and `rows` counts them. If a key appears more than once, its last unexpired row wins. Expired rows \
+                written, and `rows` counts them. Unsorted rows are sorted on the node's disk first. If a key appears more than once, its last unexpired row wins. Expired rows \
                 are skipped and counted as `expired`. The rows are checked against the closing line of an export; \
                 if there is no such line, `verified` is false, and the import fails if `verify` is set. \
                 The body may instead be an array of rows, or the output of `etcdctl get -w json` or `consul kv \
@@ -165,7 +170,7 @@ async fn run(
     request: u64,
     on_error: impl FnOnce(&Problem),
 ) {
-    let done = import.done.clone();
+    let (done, status) = (import.done.clone(), import.status());
     // Owns the import, so that its buffers are freed even if the client never reads the last line.
     let work = async move {
         let ended = import.run().await.inspect_err(|stopped| on_error(&stopped.problem));
@@ -179,8 +184,11 @@ async fn run(
         tokio::select! {
             _ = ticks.tick() => {
                 let RawChecksum { rows, bytes, .. } = done.get();
+                let status = status.borrow();
+                let sorting = (status.sorting > 0).then_some(status.sorting);
+                let progress = ImportProgress { rows, bytes, sorting, resume: status.token() };
                 // If the client is not reading, drop the line rather than stall the import.
-                let _ = lines.try_send(line(&Progress { rows, bytes }));
+                let _ = lines.try_send(line(&progress));
             }
             () = lines.closed() => return,
             last = &mut work => {

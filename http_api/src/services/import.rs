@@ -1,20 +1,25 @@
 //! Imports a file of any size into either key space, using bounded memory.
 //!
 //! ```text
-//! body ─► file  ─► rows ─► batch (512 rows or 1 MiB) ─┬─► ordinary write ──────────────────┬─► sum
-//!                                                     └─► run (4 MiB) ─► sorted, ingested ─┘
+//! body ─► file ─► rows ─► batch (512 rows or 1 MiB) ─┬─ in order ──┬─┬─► ordinary write ─────────┬─► sum
+//!                                                    └─► sorter ───┘ └─► run (4 MiB), ingested ──┘
 //! ```
-//! Rows before an invalid line are still written. The body is read only as fast as writes are
-//! acknowledged. `source` turns any format into rows. `writer` decides when and how a batch is written,
-//! and `batch` and `run` do it.
+//! Rows before an invalid line are still written. The body is read only as fast as its rows are
+//! acknowledged or sorted. `source` turns any format into rows, and `sorter` puts them in order with a `pile`.
+//! `writer` decides when and how a batch is written, and `batch` and `run` do it. `resume` says how far it has come.
 mod batch;
+mod pile;
 mod preview;
+mod resume;
 mod run;
+mod sorter;
 mod source;
 mod writer;
 
 use self::batch::Batch;
 use self::preview::Preview;
+use self::resume::{Earlier, Mark, Point};
+use self::sorter::Sorter;
 use self::source::Source;
 use self::writer::Writer;
 use crate::error::Problem;
@@ -28,14 +33,15 @@ use crate::services::rows::imported;
 use crate::services::space::Space;
 use bytes::Bytes;
 use serde::Deserialize;
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 use troupe_files::{Format, Mended, Step, mend_row};
-use troupe_types::Code;
 use troupe_types::access::{Level, Need};
 use troupe_types::command::RawChecksum;
 use troupe_types::key::PREFIX_LEN;
+use troupe_types::raw_value::value_hash;
+use troupe_types::{Code, codec};
 
 /// The closing line is kept until the body ends, and is not charged to the memory limit.
 const MAX_TRAILER_BYTES: usize = 1 << 10;
@@ -50,7 +56,8 @@ pub const IN_FLIGHT: usize = 8;
 #[derive(Debug)]
 pub struct Stopped {
     pub problem: Problem,
-    /// The 1-based line number. For a failed write, the first line of its batch.
+    /// The 1-based line number. For a failed write, the first line of its batch, or of the rows that
+    /// were sorted with it.
     pub line: u64,
     /// True if the line was invalid or never arrived; false if a write failed.
     pub(crate) is_input: bool,
@@ -76,6 +83,28 @@ pub(crate) struct Summary {
     pub(crate) preview: Option<Preview>,
 }
 
+/// How far an import has come, apart from its sum.
+#[derive(Default)]
+pub(crate) struct Status {
+    /// The number of rows that wait to be sorted.
+    pub(crate) sorting: u64,
+    written: Option<Point>,
+}
+
+impl Status {
+    /// Returns the token with which another request can continue, once something is written.
+    pub(crate) fn token(&self) -> Option<String> {
+        self.written.as_ref().map(Point::token)
+    }
+
+    fn reach(&mut self, point: Point) {
+        // A resumed import keeps its token until it has checked all the rows that it skips.
+        if self.written.as_ref().is_none_or(|it| it.read.rows <= point.read.rows) {
+            self.written = Some(point);
+        }
+    }
+}
+
 /// An import in progress.
 pub struct Import {
     call: Rc<Call>,
@@ -87,9 +116,12 @@ pub struct Import {
     preview: Option<Preview>,
     line: u64,
     batch: Batch,
+    sorter: Sorter,
     writer: Writer,
     /// Covers every row in the body, including skipped ones.
     read: RawChecksum,
+    mark: Mark,
+    earlier: Option<Earlier>,
     expired: u64,
     trailer: Option<Trailer>,
     must_verify: bool,
@@ -105,6 +137,8 @@ impl Import {
         let prefix = call.key_enc()?.decode(call.query.get("prefix").unwrap_or_default().into())?;
         let preview = call.query.switch("dry_run")?.then(Preview::default);
         let must_verify = call.query.switch("verify")?;
+        let resumed = call.query.get("resume").map(Point::parse).transpose()?;
+        let target = codec::encode(&(call.state.parts.cluster, space.key(&call, &prefix)));
         // Rows are stamped, or skipped as expired, long before they are written.
         call.service().wait_for_clock(&call.options()).await?;
         if space == Space::Txn {
@@ -112,8 +146,11 @@ impl Import {
             call.service().timestamp(&call.options()).await?;
         }
         let (call, done) = (Rc::new(call), Rc::default());
+        let writer = Writer::new(call.clone(), space, Rc::clone(&done));
+        writer.status.borrow_mut().written.clone_from(&resumed);
         let mut import = Self {
-            writer: Writer::new(call.clone(), space, Rc::clone(&done)),
+            sorter: Sorter::new(call.clone(), resumed.as_ref().map_or(0, |it| it.complete)),
+            writer,
             call,
             space,
             source,
@@ -122,6 +159,8 @@ impl Import {
             line: 0,
             batch: Batch::default(),
             read: RawChecksum::default(),
+            mark: Mark::start(value_hash(&target)),
+            earlier: resumed.map(Earlier::new),
             expired: 0,
             trailer: None,
             must_verify,
@@ -137,22 +176,39 @@ impl Import {
     /// # Errors
     /// Returns [`Stopped`] only once no writes are in flight, so that the row count is accurate.
     pub async fn run(&mut self) -> Result<Finished, Stopped> {
-        match self.work().await {
-            Ok(finished) => Ok(finished),
-            Err(stopped) => Err(self.writer.stop(stopped).await),
+        let mut stopped = match self.work().await {
+            Ok(finished) => return Ok(finished),
+            Err(stopped) => self.writer.stop(stopped).await,
+        };
+        let is_other_file = self.earlier.as_ref().is_some_and(|it| it.is_other_file);
+        if let Some(token) = self.writer.status.borrow().token().filter(|_| !is_other_file) {
+            stopped.problem = stopped.problem.with("resume", token);
         }
+        Err(stopped)
+    }
+
+    /// Returns the status, for the progress reporter.
+    pub(crate) fn status(&self) -> Rc<RefCell<Status>> {
+        self.writer.status.clone()
     }
 
     /// Ends the import, and frees its buffers.
     pub(crate) fn into_summary(self) -> Summary {
-        let notes = self.source.notes();
+        let mut notes = self.source.notes();
+        notes.extend(self.sorter.note);
         Summary { format: self.source.format(), notes, preview: self.preview }
     }
 
     async fn work(&mut self) -> Result<Finished, Stopped> {
         let read = self.read_all().await;
+        if let Some(earlier) = &mut self.earlier {
+            // The skipped rows may not be those that were written, so nothing is known about any line.
+            let problem = read.map_or_else(|stopped| stopped.problem, |()| earlier.reject());
+            return Err(Stopped { line: 1, is_input: false, ..self.stopped(problem) });
+        }
         if read.as_ref().err().is_none_or(|stopped| stopped.is_input) {
             self.send().await?;
+            self.sorter.flush(&mut self.writer).await?;
             self.writer.flush().await?;
         }
         // A fault can lie ahead of the last row that was read, but all lines before `line` must be written.
@@ -179,6 +235,7 @@ impl Import {
             if self.call.pause() >= MIN_PAUSE {
                 // A pause can be long, so it holds as little memory as possible.
                 self.send().await?;
+                self.sorter.rest(&mut self.writer).await?;
                 self.writer.flush().await?;
                 self.source.charge();
                 let paced = self.source.pace(&self.call).await;
@@ -222,14 +279,14 @@ impl Import {
             tokio::task::yield_now().await;
         }
         loop {
-            let event = tokio::select! {
+            tokio::select! {
                 biased;
                 fed = self.source.feed(needs_input, self.batch.bytes + row) => {
                     return fed.map_err(|problem| self.stopped(problem));
                 }
-                event = self.writer.next_event() => event,
-            };
-            self.writer.handle(event).await?;
+                event = self.writer.next_event() => self.writer.handle(event).await?,
+                () = self.sorter.expired() => self.sorter.flush(&mut self.writer).await?,
+            }
         }
     }
 
@@ -257,12 +314,25 @@ impl Import {
         // The service checks again, but by then later batches may be on their way.
         self.call.caller().check(Need::Key(Level::Write, &row.key))?;
         self.read.add(&row.key[PREFIX_LEN + self.prefix.len()..], &row.value);
+        self.mark.advance(&self.read);
         if row.expires_at.is_some_and(|end| end <= now) {
             self.expired += 1;
         } else if let Some(preview) = &mut self.preview {
             preview.add(row);
-        } else {
+        } else if !self.earlier.as_mut().is_some_and(|it| it.skips(&row, self.mark)) {
             self.batch.add(row, self.line);
+        }
+        self.check_earlier()
+    }
+
+    /// Accepts the work of an earlier attempt, once the file has reached the point of its token.
+    fn check_earlier(&mut self) -> Result<(), Problem> {
+        let Some(earlier) = &mut self.earlier else { return Ok(()) };
+        if earlier.point.read == self.mark {
+            self.writer.count(&earlier.skipped);
+            self.earlier = None;
+        } else if earlier.point.read.rows <= self.mark.rows {
+            return Err(earlier.reject());
         }
         Ok(())
     }
@@ -279,10 +349,11 @@ impl Import {
         })
     }
 
-    /// Hands the batch to the writer, which takes over the charge for its memory.
+    /// Hands the batch to the sorter, which takes over the charge for its memory.
     async fn send(&mut self) -> Result<(), Stopped> {
         self.source.charge();
-        self.writer.push(std::mem::take(&mut self.batch)).await
+        let batch = Batch { completes: Point::at(self.mark), ..std::mem::take(&mut self.batch) };
+        self.sorter.push(batch, &mut self.writer).await
     }
 
     /// Verifies the rows against the export's closing line. Returns `false` if there is no such

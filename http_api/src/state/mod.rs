@@ -15,6 +15,7 @@ use std::sync::{Arc, OnceLock};
 use tokio::sync::{Semaphore, watch};
 use troupe_actors::client::access::{SharedAccess, Strangers};
 use troupe_actors::client::kv_service::KvService;
+use troupe_actors::client::scratch::ScratchDisk;
 use troupe_actors::runtime::env::Env;
 use troupe_actors::transport::Tls;
 use troupe_config::{Config, Layers};
@@ -81,6 +82,8 @@ pub struct HttpState {
     pub(crate) trace_views: Arc<Semaphore>,
     pub(crate) profiles: Arc<Semaphore>,
     pub(crate) waiting_takes: Semaphore,
+    /// Where imports sort their rows.
+    pub(crate) scratch: Arc<ScratchDisk>,
     /// Becomes true when the server stops, which ends its streams.
     pub(crate) stopping: watch::Sender<bool>,
     pub admission: Arc<Admission>,
@@ -110,6 +113,8 @@ impl HttpState {
             trace_views: Arc::new(Semaphore::new(1)),
             profiles: Arc::new(Semaphore::new(1)),
             waiting_takes: Semaphore::new(max_waiting_takes(&parts.config)),
+            // An import can do with less, so it leaves room for the Raft log and for compactions too.
+            scratch: ScratchDisk::new(&parts.config, 2),
             stopping: watch::Sender::new(false),
             scrapes: Scrapes::default(),
             surveys: Surveys::default(),

@@ -1,4 +1,6 @@
 //! Imports that are large enough to be ingested.
+mod sorting;
+
 use super::fake::{Fake, PdFails, app, gateway, parts, request, send};
 use super::streams::{last_line, read_until};
 use crate::state::HttpState;

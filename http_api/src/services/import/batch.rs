@@ -1,4 +1,5 @@
-//! Consecutive rows of an import that fit into one transaction or raw write.
+//! Rows of an import that fit into one transaction or raw write.
+use super::resume::Point;
 use crate::error::{Problem, worst};
 use crate::gate::call::Call;
 use crate::services::space::Space;
@@ -21,7 +22,10 @@ pub(super) struct Batch {
     pub(super) rows: Vec<RawRow>,
     pub(super) sum: RawChecksum,
     pub(super) bytes: usize,
+    /// All lines before this one are in earlier batches.
     pub(super) first_line: u64,
+    /// What is written once this batch and all earlier ones are.
+    pub(super) completes: Point,
 }
 
 /// The result of writing one or more batches.

@@ -3,8 +3,9 @@
 //! An import starts with ordinary writes. Once it has proved large, it gathers its batches into runs.
 //! A write waits if any of its keys is in flight in an earlier one, so the last line for a key wins.
 use super::batch::{Batch, Outcome};
+use super::resume::Point;
 use super::run::Run;
-use super::{IN_FLIGHT, Stopped};
+use super::{IN_FLIGHT, Status, Stopped};
 use crate::error::Problem;
 use crate::gate::answer::offload;
 use crate::gate::call::Call;
@@ -12,8 +13,8 @@ use crate::services::space::Space;
 use futures::StreamExt;
 use futures::future::LocalBoxFuture;
 use futures::stream::FuturesUnordered;
-use std::cell::Cell;
-use std::collections::HashSet;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, HashSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,7 +31,7 @@ const IN_FLIGHT_BYTES: u64 = 2 * RUN_BYTES;
 /// After a run was refused, this much is written in ordinary batches before the next try.
 const UNSUITABLE_BYTES: u64 = 16 * RUN_BYTES;
 /// How long batches wait for a slow client to fill their run.
-const LINGER: Duration = Duration::from_secs(1);
+pub(super) const LINGER: Duration = Duration::from_secs(1);
 
 /// Batches that wait to become a run.
 struct Gathered {
@@ -41,6 +42,7 @@ struct Gathered {
 
 /// What a write occupies while it is in flight.
 pub(super) struct Slot {
+    number: u64,
     bytes: u64,
     hashes: Vec<u64>,
 }
@@ -61,7 +63,11 @@ pub(super) struct Writer {
     in_flight: FuturesUnordered<LocalBoxFuture<'static, (Slot, Outcome)>>,
     bytes_in_flight: u64,
     keys_in_flight: HashSet<u64>,
+    started: u64,
+    /// For each write that `status` does not cover yet: what it completes, and whether it has succeeded.
+    unreported: BTreeMap<u64, (Point, bool)>,
     done: Rc<Cell<RawChecksum>>,
+    pub(super) status: Rc<RefCell<Status>>,
     /// Whether any rows were, or may have been, written.
     pub(super) has_written: bool,
 }
@@ -78,7 +84,10 @@ impl Writer {
             in_flight: FuturesUnordered::new(),
             bytes_in_flight: 0,
             keys_in_flight: HashSet::new(),
+            started: 0,
+            unreported: BTreeMap::new(),
             done,
+            status: Rc::default(),
             has_written: false,
         }
     }
@@ -107,12 +116,15 @@ impl Writer {
         Ok(())
     }
 
-    /// Runs only save time, so they stay well away from the amounts of memory at which requests are
-    /// refused. For a user with limits, that is a quarter of the node's.
-    fn has_room(&self) -> bool {
+    /// Runs and sorting only save time, so they stay well away from the amounts of memory at which
+    /// requests are refused. For a user with limits, that is a quarter of the node's.
+    pub(super) fn room_bytes(&self) -> u64 {
         let is_limited = matches!(self.call.caller(), Caller::User(it) if it.is_limited());
-        let limit = self.call.state.parts.config.limits.in_flight_bytes.bytes();
-        self.call.service().memory().bytes() < limit / if is_limited { 8 } else { 2 }
+        self.call.state.parts.config.limits.in_flight_bytes.bytes() / if is_limited { 8 } else { 2 }
+    }
+
+    pub(super) fn has_room(&self) -> bool {
+        self.call.service().memory().bytes() < self.room_bytes()
     }
 
     async fn start_batch(
@@ -133,7 +145,8 @@ impl Writer {
         Ok(())
     }
 
-    async fn start_run(&mut self) -> Result<(), Stopped> {
+    /// Starts to write the gathered batches, if there are any.
+    pub(super) async fn start_run(&mut self) -> Result<(), Stopped> {
         let Some(Gathered { batches, memory, .. }) = self.gathered.take() else { return Ok(()) };
         let (slot, line) = (self.reserve(&batches, memory.bytes()).await?, batches[0].first_line);
         let sorted = offload(&self.call, move || Ok(Run::sort(batches))).await;
@@ -157,7 +170,25 @@ impl Writer {
         }
         self.bytes_in_flight += bytes;
         self.keys_in_flight.extend(&hashes);
-        Ok(Slot { bytes, hashes })
+        self.started += 1;
+        self.unreported.insert(self.started, (batches[batches.len() - 1].completes.clone(), false));
+        Ok(Slot { number: self.started, bytes, hashes })
+    }
+
+    /// Drives the writes until `work` ends. If that fails, the import stops at `line`.
+    pub(super) async fn beside<T>(
+        &mut self,
+        work: impl Future<Output = Result<T, Problem>>,
+        line: u64,
+    ) -> Result<T, Stopped> {
+        tokio::pin!(work);
+        loop {
+            tokio::select! {
+                biased;
+                ended = &mut work => return ended.map_err(|problem| self.stopped(problem, line)),
+                Some((slot, outcome)) = self.in_flight.next() => self.note(&slot, outcome)?,
+            }
+        }
     }
 
     /// Drives the writes until there is something to [handle](Self::handle). Cancel safe.
@@ -215,12 +246,24 @@ impl Writer {
             self.gather_from = self.received + UNSUITABLE_BYTES;
         }
         let failure = outcome.failed.as_ref().map(|(problem, _)| problem.code.class());
-        self.has_written |=
-            outcome.sum.rows > 0 || matches!(failure, Some(Class::Unknown | Class::Fatal));
+        self.has_written |= matches!(failure, Some(Class::Unknown | Class::Fatal));
+        self.count(&outcome.sum);
+        if let Some((problem, line)) = outcome.failed {
+            return Err(self.stopped(problem, line));
+        }
+        self.unreported.entry(slot.number).and_modify(|(_, has_succeeded)| *has_succeeded = true);
+        while let Some(first) = self.unreported.first_entry().filter(|first| first.get().1) {
+            self.status.borrow_mut().reach(first.remove().0);
+        }
+        Ok(())
+    }
+
+    /// Counts rows as written.
+    pub(super) fn count(&mut self, sum: &RawChecksum) {
+        self.has_written |= sum.rows > 0;
         let mut done = self.done.get();
-        done.merge(&outcome.sum);
+        done.merge(sum);
         self.done.set(done);
-        outcome.failed.map_or(Ok(()), |(problem, line)| Err(self.stopped(problem, line)))
     }
 
     fn stopped(&self, problem: Problem, line: u64) -> Stopped {

@@ -346,6 +346,9 @@ pub struct ImportOptions {
     /// Import the elements of this array within a JSON object, e.g. data or result.items
     #[arg(long, value_name = "FIELD")]
     pub array: Option<String>,
+    /// Continue an interrupted import of the same file, with the token that it printed
+    #[arg(long, value_name = "TOKEN")]
+    pub resume: Option<String>,
 }
 
 /// Export a range as NDJSON or CSV.

@@ -141,6 +141,7 @@ impl Encoding {
             .with_optional("text", options.text.as_deref())
             .with_optional("columns", options.columns.as_deref())
             .with_optional("array", options.array.as_deref())
+            .with_optional("resume", options.resume.as_deref())
             .with_body(body)
     }
 

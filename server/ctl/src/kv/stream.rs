@@ -18,30 +18,59 @@ use troupe_types::Code;
 const UNVERIFIED: &str = "note: the file has no closing line. If it is an export, it may be truncated; --verify \
                           makes that an error";
 
-/// Streams rows to the server and shows its progress.
+/// Streams rows to the server and shows its progress. If it ends early, says how to continue.
 pub(super) async fn import(
     client: &Client,
     request: &ApiRequest,
     format: OutputFormat,
 ) -> Result<(), CliError> {
+    let mut token = None;
+    let ended = follow_import(client, request, &mut token).await;
+    let answer = match (ended, token) {
+        (Err(error), Some(token)) => {
+            let hint = format!("to continue, run the same command with --resume {token}");
+            let CliError::Partial(text) = error else {
+                eprintln!("{hint}");
+                return Err(error);
+            };
+            return Err(CliError::Partial(format!("{text}\n{hint}")));
+        }
+        (ended, _) => ended?,
+    };
+    print_end(format, answer)
+}
+
+/// Returns the last line of an import that succeeds. Keeps the latest token for `--resume` in `token`.
+async fn follow_import(
+    client: &Client,
+    request: &ApiRequest,
+    token: &mut Option<String>,
+) -> Result<Value, CliError> {
     let lines = lines(client.stream(request).await.map_err(with_fitting_advice)?);
     pin_mut!(lines);
     let mut progress = Progress::new("import");
     let mut acknowledged = 0;
     while let Some(line) = lines.next().await {
         let line = line.map_err(|error| interrupted(error, acknowledged))?;
-        let answer = parse(&line)?;
+        let mut answer = parse(&line)?;
         let (rows, bytes) = (number(&answer, "rows"), number(&answer, "bytes"));
         acknowledged = rows.max(acknowledged);
         if answer.get("error").is_some() {
+            let context = answer.pointer_mut("/error/context").and_then(Value::as_object_mut);
+            let last = context.and_then(|context| context.remove("resume"));
+            *token = last.as_ref().and_then(Value::as_str).map(str::to_owned);
             return Err(import_stopped(&answer));
         }
         if answer.get("done").is_some() {
             let checksum = answer["checksum"].as_str().unwrap_or("?");
             progress.finish(rows, bytes, &format!(", checksum {checksum}"));
-            return print_end(format, answer);
+            return Ok(answer);
         }
-        progress.update(rows, bytes);
+        *token = answer["resume"].as_str().map(str::to_owned);
+        let sorting = answer.get("sorting").map(|count| format!("; sorting {count} more"));
+        // A signal leaves no time to print the token.
+        let resume = token.as_ref().map(|token| format!("; if interrupted, add --resume {token}"));
+        progress.update_with(rows, bytes, &String::from_iter(sorting.into_iter().chain(resume)));
     }
     Err(CliError::Partial(format!(
         "the server closed the connection before the closing line, after \

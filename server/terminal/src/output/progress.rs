@@ -34,7 +34,12 @@ impl Progress {
 
     /// Reports the totals so far.
     pub fn update(&mut self, rows: u64, bytes: u64) {
-        let message = summary(rows, bytes, self.started.elapsed());
+        self.update_with(rows, bytes, "");
+    }
+
+    /// Like [`Self::update`], with `more` after the totals.
+    pub fn update_with(&mut self, rows: u64, bytes: u64, more: &str) {
+        let message = summary(rows, bytes, self.started.elapsed()) + more;
         match &self.bar {
             Some(bar) => bar.set_message(message),
             None if self.last_line.elapsed() >= LINE_INTERVAL => {

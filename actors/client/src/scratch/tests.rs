@@ -1,4 +1,4 @@
-//! Tests of the room that staged uploads may take.
+//! Tests of the room that uploads may take, and of their encryption.
 use super::*;
 
 #[test]
@@ -19,8 +19,9 @@ fn a_node_with_encryption_stages_no_plain_text() {
     config.node.data = vec![folder.path().into()];
     for source in [None, Some("master.key".to_owned())] {
         config.encryption.master_key_file = source;
-        let staged = Unnamed::create(&Staging::new(&config).disk).unwrap();
-        staged.write_all_at(b"a planted ", 0).and(staged.write_all_at(b"secret", 10)).unwrap();
+        let staged = ScratchDisk::new(&config, 0).create().unwrap();
+        staged.append(&mut b"a planted ".to_vec()).unwrap();
+        staged.append(&mut b"secret".to_vec()).unwrap();
         let (mut content, mut on_disk) = ([0; 14], [0; 14]);
         staged
             .read_exact_at(&mut content, 2)
