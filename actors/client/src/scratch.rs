@@ -54,8 +54,9 @@ impl ScratchDisk {
 /// without bringing the Store near its `reserve`, at which it would refuse everybody's writes.
 fn check_room((total, free): (u64, u64), reserve: u64, staged: u64, own: u64) -> Result<()> {
     let margin = 2 * reserve.min(total / 50);
-    let detail =
-        || format!("uploads take {staged} bytes, and the node's disk has only {free} left for them");
+    let detail = || {
+        format!("uploads take {staged} bytes, and the node's disk has only {free} left for them")
+    };
     if staged + margin <= free {
         Ok(())
     } else if own + margin <= free + (staged - own) {

@@ -33,7 +33,8 @@ struct Node {
 impl Node {
     fn new(folder: &Path) -> Self {
         let mut config = Config::default();
-        (config.node.data, config.limits.in_flight_bytes) = (vec![folder.into()], ByteSize::mib(64));
+        (config.node.data, config.limits.in_flight_bytes) =
+            (vec![folder.into()], ByteSize::mib(64));
         let ((state, fake), pieces) = (gateway(config), Arc::<Mutex<Pieces>>::default());
         fake.upgrade();
         let seen = pieces.clone();
@@ -172,7 +173,9 @@ async fn a_token_does_not_pass_a_write_that_has_failed() {
 async fn a_token_fits_only_its_own_file_and_place() {
     let node = Node::new(Path::new("/no-such-folder"));
     let file = |keys: &str| {
-        String::from_iter(keys.chars().map(|key| format!("{{\"key\":\"{key}\",\"value\":\"0\"}}\n")))
+        String::from_iter(
+            keys.chars().map(|key| format!("{{\"key\":\"{key}\",\"value\":\"0\"}}\n")),
+        )
     };
     let last = node.import("kv", "", &(file("abc") + "fault\n")).await;
     let token = last["error"]["context"]["resume"].as_str().unwrap();

@@ -40,7 +40,11 @@ impl Node {
             let slow = self.owed / 1_000_000;
             self.owed %= 1_000_000;
             for at in 0..self.rate {
-                self.writes.record(if at < slow { self.latency + self.delay } else { self.latency });
+                self.writes.record(if at < slow {
+                    self.latency + self.delay
+                } else {
+                    self.latency
+                });
             }
             self.now = self.now.after(Duration::from_secs(1));
             self.governor.tick(self.now, [Counts::default(), self.writes.counts()]);
