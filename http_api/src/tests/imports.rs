@@ -83,7 +83,9 @@ async fn rows_under_an_index_or_beside_scarce_memory_are_written_as_transactions
     let text = lines(mixed_keys().take(400));
     let expected = import(&gateway(Config::default()).0, "kv", &text).await;
     for is_indexed in [true, false] {
-        let (state, fake) = gateway(Config::default());
+        let (folder, mut config) = (tempfile::tempdir().unwrap(), Config::default());
+        config.node.data = vec![folder.path().into()];
+        let (state, fake) = gateway(config);
         let (was_used, others) = (allow_ingestion(&fake, b"~"), state.admission.memory.share());
         if is_indexed {
             let (prefix, fields) = (txn_key(0, b""), vec![vec!["n".to_owned()]]);

@@ -151,7 +151,7 @@ async fn an_import_resumes_after_a_failed_write() {
         node.take_pieces();
         let resume = format!("&resume={}", last["error"]["context"]["resume"].as_str().unwrap());
         assert_eq!(node.import("kv", &resume, &text).await, other.import("kv", "", &text).await);
-        assert!(node.take_pieces().concat().iter().all(|key| &key[..] > b"k0850"));
+        assert!(node.take_pieces().concat().iter().all(|key| key > "k0850"));
         assert_eq!(node.stored("kv").await, last_lines(&keys));
     }
 }
