@@ -45,16 +45,16 @@ fn debt_on_a_majority_stops_bulk_writes_and_nothing_else() {
 fn the_clients_of_another_node_slow_bulk_writes() {
     in_cluster(plan(1), |cluster| async move {
         let busy = cluster.service(NodeId(2));
-        // Returns the turns in the last two of eight seconds.
+        // Returns the turns in the last two of thirty seconds.
         let beside = async |latency| {
             let clients = async {
-                for _ in 0..90 {
+                for _ in 0..310 {
                     (0..50).for_each(|_| busy.env().observer.reads.record(latency));
                     sleep(millis(100)).await;
                 }
             };
             let load = async {
-                for _ in 0..3 {
+                for _ in 0..14 {
                     turns(&cluster, NodeId(1)).await.unwrap();
                 }
                 turns(&cluster, NodeId(1)).await.unwrap()

@@ -15,8 +15,6 @@ use troupe_storage::encryption::Cipher;
 use troupe_storage::space::space_of;
 use troupe_types::Code;
 
-type Result<T> = std::result::Result<T, ServiceError>;
-
 /// Creates files, and limits their total size.
 pub struct ScratchDisk {
     folder: PathBuf,
@@ -40,7 +38,7 @@ impl ScratchDisk {
     }
 
     /// Creates an empty file.
-    pub fn create(self: &Arc<Self>) -> Result<ScratchFile> {
+    pub fn create(self: &Arc<Self>) -> Result<ScratchFile, ServiceError> {
         Ok(ScratchFile {
             file: tempfile::tempfile_in(&self.folder).map_err(cannot_stage)?,
             cipher: if self.is_encrypted { Cipher::ephemeral() } else { Cipher::default() },
@@ -52,7 +50,12 @@ impl ScratchDisk {
 
 /// Checks that the `staged` bytes of all files, `own` of them in the caller's, could still be ingested
 /// without bringing the Store near its `reserve`, at which it would refuse everybody's writes.
-fn check_room((total, free): (u64, u64), reserve: u64, staged: u64, own: u64) -> Result<()> {
+fn check_room(
+    (total, free): (u64, u64),
+    reserve: u64,
+    staged: u64,
+    own: u64,
+) -> Result<(), ServiceError> {
     let margin = 2 * reserve.min(total / 50);
     let detail = || {
         format!("uploads take {staged} bytes, and the node's disk has only {free} left for them")
@@ -93,7 +96,7 @@ impl ScratchFile {
     ///
     /// # Errors
     /// `DISK_FULL`, or `SERVER_BUSY` if the cause may pass.
-    pub fn append(&self, data: &mut [u8]) -> Result<()> {
+    pub fn append(&self, data: &mut [u8]) -> Result<(), ServiceError> {
         let (more, disk) = (data.len() as u64, &self.disk);
         let [staged, own] = [&disk.staged_bytes, &self.bytes]
             .map(|count| count.fetch_add(more, Ordering::Relaxed) + more);

@@ -97,6 +97,12 @@ impl Connection {
             .connect_timeout(connect)
             .pool_idle_timeout(MAX_IDLE)
             .redirect(redirects(&settings));
+        // By default, the kernel gives up after 30 s in which the node reads nothing. A node that sorts an
+        // import, or waits for compactions, may do so for minutes.
+        #[cfg(target_os = "linux")]
+        {
+            http = http.tcp_user_timeout(None);
+        }
         if let Some(token) = &settings.token {
             let value = HeaderValue::try_from(format!("Bearer {}", token.trim()));
             let mut value = value.map_err(|_| "the token contains invalid characters")?;

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::path::Path;
+use std::time::Duration;
 use troupe::http::Lines;
 use troupe_terminal::CliError;
 use troupe_terminal::cli::OutputFormat;
@@ -50,7 +51,7 @@ async fn follow_import(
     pin_mut!(lines);
     let mut progress = Progress::new("import");
     let mut acknowledged = 0;
-    while let Some(line) = lines.next().await {
+    while let Some(line) = unless_silent(&mut lines).await {
         let line = line.map_err(|error| interrupted(error, acknowledged))?;
         let mut answer = parse(&line)?;
         let (rows, bytes) = (number(&answer, "rows"), number(&answer, "bytes"));
@@ -76,6 +77,24 @@ async fn follow_import(
         "the server closed the connection before the closing line, after \
                                    {acknowledged} rows"
     )))
+}
+
+/// Returns the next line of an import's response. A live node sends one every second, however busy it is.
+async fn unless_silent(
+    lines: &mut (impl Stream<Item = Result<Bytes, CliError>> + Unpin),
+) -> Option<Result<Bytes, CliError>> {
+    const SILENT_SECONDS: u32 = 60;
+    // One long timeout would also count the time for which this process was suspended.
+    for _ in 0..SILENT_SECONDS {
+        if let Ok(line) = tokio::time::timeout(Duration::from_secs(1), lines.next()).await {
+            return line;
+        }
+    }
+    Some(Err(CliError::Transport {
+        what: "the import broke off".to_owned(),
+        reason: "the node has stopped responding".to_owned(),
+        outcome_unknown: true,
+    }))
 }
 
 /// Converts the last line of an import that failed.
