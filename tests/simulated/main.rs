@@ -24,6 +24,7 @@ mod joining;
 mod known_bugs;
 mod lanes;
 mod late_sync;
+mod leader_groups;
 mod leases;
 mod left_behind;
 mod lost_stores;

@@ -58,6 +58,8 @@ pub enum Feature {
     Labels,
     /// Prefixes have homes, and PD knows the round trips between regions.
     Homes,
+    /// Stores report which Regions share transactions, and PD keeps their leaders together.
+    LeaderGroups,
     /// A follower sends a snapshot to a replica that is far from the leader.
     Donors,
     /// A flashback keeps other writers out of a Region.
@@ -77,7 +79,9 @@ impl Feature {
             Self::Formulas | Self::SlowQueries | Self::TxnCalls => ClusterVersion(3),
             Self::UniqueIndexes | Self::Problems | Self::Patches => ClusterVersion(3),
             Self::Fences | Self::ChangeCapture => ClusterVersion(4),
-            Self::TxnUsers | Self::DropTimes | Self::Donors => ClusterVersion(4),
+            Self::TxnUsers | Self::DropTimes | Self::Donors | Self::LeaderGroups => {
+                ClusterVersion(4)
+            }
             Self::Health | Self::Relays | Self::Turns | Self::StopChecks => ClusterVersion(4),
             Self::Compression | Self::WholeRequests | Self::Labels | Self::Homes => {
                 ClusterVersion(4)

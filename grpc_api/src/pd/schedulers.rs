@@ -21,7 +21,10 @@ use troupe_types::plain_json::PlainJson;
 const PD_NAMES: [(&str, &[Scheduler]); 3] = [
     ("balance-leader-scheduler", &[Scheduler::BalanceLeaders]),
     ("balance-region-scheduler", &[Scheduler::BalanceRegions]),
-    ("balance-hot-region-scheduler", &[Scheduler::HotReads, Scheduler::HotWrites]),
+    (
+        "balance-hot-region-scheduler",
+        &[Scheduler::HotReads, Scheduler::HotWrites, Scheduler::GroupLeaders],
+    ),
 ];
 /// Below this key of the gRPC port's etcd is the end of the pause that [`switch`] has interrupted.
 const PAUSES: &str = "/pd/scheduler_pauses/";

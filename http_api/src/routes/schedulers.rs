@@ -27,7 +27,7 @@ const ONE: Operation = Operation {
     tag: "placement",
     params: &[NAME],
     replies: &[Reply::json::<SchedulerOut>(200, "The scheduler.")],
-    errors: &[Code::PdUnavailable, Code::NotFound],
+    errors: &[Code::PdUnavailable, Code::NotFound, Code::NotSupported],
     ..READ
 };
 
@@ -59,7 +59,7 @@ pub const OPERATIONS: &[Operation] = &[
         about: "Its running operators continue. The switch outlasts restarts.",
         body: BodyKind::Json,
         takes: Content::Json(schema::<SchedulerBody>),
-        errors: &[Code::PdUnavailable, Code::NotFound, Code::BadJson],
+        errors: &[Code::PdUnavailable, Code::NotFound, Code::NotSupported, Code::BadJson],
         curl: "curl -X PUT localhost:20180/v1/schedulers/balance-regions -d '{\"enabled\":true}'",
         writes: true,
         route: || web::to(switch),
@@ -111,6 +111,10 @@ async fn all_after(call: &Call, request: ScheduleRequest) -> Result<Vec<Schedule
 }
 
 async fn one_after(call: &Call, scheduler: Scheduler, request: ScheduleRequest) -> HandlerResult {
+    if !scheduler.exists_at(call.service().cluster_version()) {
+        let detail = format!("`{}` starts once every node has been upgraded", scheduler.name());
+        return Err(Problem::new(Code::NotSupported, detail));
+    }
     let found = all_after(call, request).await?.into_iter().find(|it| it.name == scheduler.name());
     ok(&found.ok_or_else(pd::other)?)
 }

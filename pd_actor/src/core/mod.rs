@@ -20,6 +20,7 @@
 //! | `timeouts` | Regions whose repairs time out |
 //! | [`rules`] | placement rules, and how well a Region meets its own |
 //! | `geo` | homes, the distances between regions, and what the loss of one would do |
+//! | `groups` | which Regions share transactions, and how busy the Stores are |
 //! | [`view`] | all of the above, read-only |
 //! | [`schedule`] | schedulers and checkers, and the admission of their operators |
 //! | `patrol` | finds the Regions that need a checker or a report |
@@ -45,6 +46,7 @@ mod clone;
 mod drops;
 pub mod gc;
 mod geo;
+mod groups;
 pub mod heartbeats;
 pub mod heat;
 pub mod history;

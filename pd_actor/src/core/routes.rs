@@ -390,6 +390,13 @@ impl Routes {
         self.entry(region).map(|entry| entry.figures).unwrap_or_default()
     }
 
+    /// Returns the Region's requests per second, even if it is not hot.
+    pub(super) fn load(&self, region: RegionId) -> f64 {
+        self.entry(region).map_or(0.0, |Entry { route, figures, .. }| {
+            (route.load.reads.saturating_add(route.load.writes) as f64).max(figures.load() as f64)
+        })
+    }
+
     /// Returns whether the Region's current leader has reported its load over a few seconds.
     #[must_use]
     pub fn is_load_known(&self, region: RegionId) -> bool {

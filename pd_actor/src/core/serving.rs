@@ -1,6 +1,7 @@
 //! The PD leader's state and request dispatch.
 use super::bootstrap::BootstrapPlan;
 use super::geo::{Distances, HomeRanges, Lanes, Strays, home_rules};
+use super::groups::{Groups, Pressures};
 use super::heartbeats::Orphans;
 use super::heat::Heat;
 use super::ids::{Ids, MAX_IDS};
@@ -55,6 +56,8 @@ pub struct Serving {
     pub(super) operators: Operators,
     pub(super) history: History,
     pub(super) heat: Heat,
+    pub(super) groups: Groups,
+    pub(super) pressures: Pressures,
     pub(super) controller: Controller,
     pub(super) patrol: Patrol,
     pub(super) copying: CopyProgress,
@@ -112,6 +115,8 @@ impl Serving {
             troubles: Troubles::default(),
             history: History::default(),
             heat: Heat::default(),
+            groups: Groups::default(),
+            pressures: Pressures::default(),
             controller: Controller::default(),
             patrol: Patrol::default(),
             copying: CopyProgress::default(),
@@ -183,6 +188,7 @@ impl Serving {
         self.patrol(turn);
         self.copy_routes(turn);
         self.request_reports(turn);
+        self.regroup(turn);
         self.on_schedule_tick(turn.now);
         self.heat.on_tick(&self.routes, self.options.tick, turn);
         self.bootstrap_regions(turn);

@@ -259,6 +259,7 @@ impl Serving {
             order.keys().into_iter().for_each(|key| self.pin(key));
         }
         self.routes.add_split(&order.parts(), report.leader.store);
+        self.groups.inherit(parent, order.children.iter().map(|it| it.id), turn.now);
         turn.note(format!("Region {parent} has split into {} Regions", order.children.len() + 1));
         let children = order.children.iter().map(|it| (it.id, abridged(&it.start))).collect();
         self.record(parent, RangeEventKind::Split { children, cause: order.cause }, turn);

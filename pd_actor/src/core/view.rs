@@ -1,6 +1,7 @@
 //! The read-only view of the cluster that schedulers and checkers work on.
 use super::PdOptions;
 use super::geo::{Distances, HomeRanges};
+use super::groups::{Groups, Pressures};
 use super::heartbeats::Orphans;
 use super::operators::Operators;
 use super::plan::LeaderCost;
@@ -38,6 +39,8 @@ pub struct View<'a> {
     pub(super) store_reports: &'a StoreReports,
     pub(super) orphans: &'a Orphans,
     pub(super) routes: &'a Routes,
+    pub(super) groups: &'a Groups,
+    pub(super) pressures: &'a Pressures,
     pub(super) troubles: &'a Troubles,
     pub(super) operators: &'a Operators,
     pub(super) controller: &'a Controller,
@@ -58,6 +61,8 @@ impl Serving {
             store_reports,
             orphans,
             routes,
+            groups,
+            pressures,
             troubles,
             operators,
             controller,
@@ -77,6 +82,8 @@ impl Serving {
             store_reports,
             orphans,
             routes,
+            groups,
+            pressures,
             troubles,
             operators,
             controller,

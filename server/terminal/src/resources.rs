@@ -1,5 +1,7 @@
 //! The cores and memory that this process may use. A container or a systemd unit limits them with
 //! control groups, of which `/proc/meminfo` knows nothing.
+pub mod cores;
+
 use std::path::{Path, PathBuf};
 use troupe_config::{ByteSize, Machine};
 

@@ -1,5 +1,5 @@
 //! Command-line arguments and their help texts.
-use crate::options::{Route, TargetName, Workload};
+use crate::options::{Leaders, Route, TargetName, Workload};
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -132,6 +132,9 @@ pub struct RunArgs {
     /// Which server a client sends requests to; troupe-grpc, troupe-batch, tikv and postgres always use the leader
     #[arg(long, value_enum, default_value_t)]
     pub route: Route,
+    /// Who places the leaders of a fresh Troupe cluster
+    #[arg(long, value_enum, default_value_t)]
+    pub leaders: Leaders,
     /// Number of load generator threads
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=64))]
     pub threads: u32,

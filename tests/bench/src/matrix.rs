@@ -4,12 +4,12 @@ use super::accounts::{Accounts, Pairing};
 use super::books::Books;
 use super::data::{Keys, Random, Values};
 use super::fill;
-use super::load::{Data, LoadSetup};
+use super::load::{Data, Load, LoadSetup};
 use super::machine::{self, Machine};
 use super::measure::measure;
-use super::options::{CellPlan, Options, Route, Space, TargetName, Workload};
+use super::options::{CellPlan, Leaders, Options, Route, Space, TargetName, Workload};
 use super::progress::Steps;
-use super::result::{Repetition, RunResult, SCHEMA};
+use super::result::{Cell, Repetition, RunResult, SCHEMA};
 use super::routes::{self, Regions};
 use super::targets::{Servers, Start};
 use crate::cli::RunArgs;
@@ -145,7 +145,8 @@ impl Run<'_> {
         (cells, steps): (&[CellPlan], &mut Steps),
     ) -> Result<(), CliError> {
         // A new cluster may elect most leaders on one node, where their writes share more syncs.
-        if servers.is_own_troupe() && self.args.nodes > 1 {
+        let leaders = (servers.is_own_troupe() && self.args.nodes > 1).then_some(self.args.leaders);
+        if leaders == Some(Leaders::Spread) {
             routes::spread_leaders(servers, done.number as usize).await?;
         }
         let regions = self.regions(servers, cells).await?;
@@ -164,13 +165,24 @@ impl Run<'_> {
             }
         }
         for &plan in cells {
+            let mut leading_nodes = None;
+            if leaders == Some(Leaders::Pd) {
+                steps.say(&format!("{name}: {}: waiting for PD", describe(plan)));
+                let load = Load::start(&setup, plan, &data).await?;
+                let placed = routes::at_rest(servers).await?;
+                books.merge(load.stop().await?.1);
+                let space = plan.workload.space();
+                let keys = if space == Space::Accounts { data.accounts.keys() } else { &data.keys };
+                leading_nodes = Some(placed.leading(space, keys));
+                setup.routes = setup.routes.map(|_| Arc::new(placed));
+            }
             // Reseed, or this measurement would read the keys that the previous one cached.
             setup.seed = Random::new(setup.seed).next();
             steps.say(&format!("{name}: {}", describe(plan)));
             let plans = ((self.options.warm_up, self.options.duration), plan);
             let cell = measure(servers, &setup, plans, (&data, &mut books)).await?;
             steps.done(&format!("{name}: {}: {:.0}/s", describe(plan), cell.ops_per_second));
-            done.cells.push(cell);
+            done.cells.push(Cell { leading_nodes, ..cell });
         }
         for &space in spaces.iter().filter(|_| !echo && self.args.verify > 0) {
             steps.say(&format!("{name}: reading back"));

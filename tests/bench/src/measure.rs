@@ -95,6 +95,7 @@ fn cell(plan: CellPlan, recorder: &Recorder, seen: &Seen) -> Cell {
         servers: seen.servers.map(|(before, after)| per_operation(before, after, operations)),
         client_cpu_us: rounded(ratio(seen.client.user_us + seen.client.system_us, operations), 2),
         steal_percent: rounded(100.0 * seen.stolen, 1),
+        leading_nodes: None,
     }
 }
 

@@ -81,8 +81,18 @@ pub enum Route {
     /// Spread clients evenly over the servers, regardless of which one leads
     #[default]
     Any,
-    /// Send each request to the server that led its key when the measurements began
+    /// Send each request to the server that led its key when the measurement began
     Leader,
+}
+
+/// Who places the leaders of a Troupe cluster that the benchmark starts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+pub enum Leaders {
+    /// Spread them evenly over the nodes, and keep them there
+    #[default]
+    Spread,
+    /// Let PD balance, and run each workload unmeasured until no leader has moved for 20 seconds
+    Pd,
 }
 
 /// The operations that clients perform.

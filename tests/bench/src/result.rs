@@ -93,6 +93,9 @@ pub struct Cell {
     /// The share of this machine's CPU time that its hypervisor gave to others.
     #[serde(default)]
     pub steal_percent: f64,
+    /// With `--leaders pd`, the number of nodes that led the workload's keys when the measurement began.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub leading_nodes: Option<usize>,
 }
 
 /// Resource usage per request, summed over all servers.

@@ -8,9 +8,10 @@ use reqwest::Method;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use troupe_terminal::CliError;
+use troupe_terminal::clock::now;
 use troupe_types::SYSTEM_REGION;
 use troupe_types::key::{raw_key, txn_key};
 
@@ -21,6 +22,9 @@ const TRANSFERS: usize = 32;
 /// How many times to poll while some Region has no known leader.
 const TRIES: u32 = 300;
 const PAUSE: Duration = Duration::from_millis(200);
+/// PD has placed the leaders once none has moved for this long. It watches a load for half of that.
+const AT_REST_AFTER: Duration = Duration::from_secs(20);
+const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// The start key of each Region and the server that leads it, in key order.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,6 +43,12 @@ impl Regions {
     #[must_use]
     pub fn of(&self, space: Space, keys: &Keys) -> Vec<u32> {
         (0..keys.count()).map(|number| self.index_of(space, &keys.get(number)) as u32).collect()
+    }
+
+    /// Returns the number of servers that lead any of `keys`.
+    #[must_use]
+    pub fn leading(&self, space: Space, keys: &Keys) -> usize {
+        BTreeSet::from_iter((0..keys.count()).map(|it| self.server(space, &keys.get(it)))).len()
     }
 
     /// Returns a raw key in each Region but the first, and the server that leads it.
@@ -124,6 +134,25 @@ pub async fn of_troupe(servers: &Servers) -> Result<Regions, CliError> {
         tokio::time::sleep(PAUSE).await;
     }
     Err(CliError::TimedOut("at least one Region still has no leader".to_owned()))
+}
+
+/// Returns the Regions once PD has stopped moving their leaders.
+///
+/// # Errors
+/// Fails as [`of_troupe`] does, or if the leaders keep moving.
+pub async fn at_rest(servers: &Servers) -> Result<Regions, CliError> {
+    let (began, mut changed, mut regions) = (now(), now(), of_troupe(servers).await?);
+    while changed.elapsed() < AT_REST_AFTER {
+        if began.elapsed() > PLACEMENT_TIMEOUT {
+            return Err(CliError::TimedOut("PD is still moving leaders".to_owned()));
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        let latest = of_troupe(servers).await?;
+        if latest != regions {
+            (changed, regions) = (now(), latest);
+        }
+    }
+    Ok(regions)
 }
 
 /// Waits until every Region has a leader, then returns the gRPC address of each node.

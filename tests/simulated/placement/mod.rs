@@ -1,5 +1,6 @@
 //! Tests the decisions of PD's schedulers on small modelled clusters.
 mod faults;
+mod groups;
 mod random;
 
 use std::collections::BTreeSet;

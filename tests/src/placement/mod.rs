@@ -9,6 +9,7 @@
 //! | `pd.rs` | PD's core and planners, with rows in memory |
 //! | `cluster.rs` | Stores and Regions, and the passing of time |
 //! | `faults.rs` | dead, stalled and full Stores, and replicas that are out of service |
+//! | `transactions.rs` | clients whose transactions span Regions, and the CPU time that they take |
 //! | `measure.rs` | how balanced and how healthy the cluster is |
 //! | [`story`] | the large run in `docs/reference/performance.md` |
 //! | `chart.rs` | its picture |
@@ -19,7 +20,9 @@ mod faults;
 mod measure;
 mod pd;
 pub mod story;
+mod transactions;
 
 pub use cluster::{Cluster, ModelRegion, ModelStore, STEP};
 pub use measure::{Moves, spread};
 pub use pd::Pd;
+pub use transactions::{Clients, Tenant};

@@ -36,7 +36,7 @@ pub struct Pd {
 
 pub(super) fn node(id: u64) -> NodeInfo {
     let (grpc_address, http_address) = (format!("n{id}:1"), format!("n{id}:2"));
-    NodeInfo { id: NodeId(id), grpc_address, http_address, version: "model".to_owned() }
+    NodeInfo { id: NodeId(id), grpc_address, http_address, version: troupe_types::version::build() }
 }
 
 fn follower(id: u64, options: &PdOptions) -> Core {

@@ -4,11 +4,13 @@ use super::settings::{SettingChange, Settings};
 use super::{OperatorRequest, OperatorState, OperatorView, RegionRoute};
 use crate::ids::{RegionId, StoreId, UnixMillis};
 use crate::key::{Key, KeyRange};
+use crate::version::{ClusterVersion, Feature};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 pub mod lost;
+pub mod sharing;
 
 /// Number of finished operators that PD remembers.
 pub const MAX_OPERATOR_HISTORY: usize = 1000;
@@ -37,11 +39,13 @@ pub enum Scheduler {
     MergeRegions,
     BalanceRegions,
     BalanceLeaders,
+    /// Needs [`Feature::LeaderGroups`].
+    GroupLeaders,
 }
 
 impl Scheduler {
     /// All schedulers, most urgent first.
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 15] = [
         Self::JointChanges,
         Self::MissingReplicas,
         Self::MisplacedReplicas,
@@ -51,6 +55,7 @@ impl Scheduler {
         Self::RuleBoundaries,
         Self::LeaderPreference,
         Self::ScatterRange,
+        Self::GroupLeaders,
         Self::HotReads,
         Self::HotWrites,
         Self::MergeRegions,
@@ -88,6 +93,10 @@ impl Scheduler {
                 ("leader-preference", "Moves leaders to where rules and distances want them.")
             }
             Self::ScatterRange => ("scatter-range", "Spreads a range over all Stores on request."),
+            Self::GroupLeaders => (
+                "group-leaders",
+                "Keeps the leaders of Regions that share transactions on one Store, until it is saturated.",
+            ),
             Self::HotReads => ("hot-reads", "Spreads Regions that get many reads."),
             Self::HotWrites => ("hot-writes", "Spreads Regions that get many writes."),
             Self::MergeRegions => ("merge-regions", "Merges small, idle neighbours."),
@@ -104,6 +113,12 @@ impl Scheduler {
         Self::ALL.into_iter().find(|it| it.name() == name)
     }
 
+    /// Returns whether every node of a cluster at `version` can decode it.
+    #[must_use]
+    pub fn exists_at(self, version: ClusterVersion) -> bool {
+        self != Self::GroupLeaders || version.allows(Feature::LeaderGroups)
+    }
+
     /// Returns whether it examines single Regions, instead of comparing Stores.
     #[must_use]
     pub const fn is_checker(self) -> bool {
@@ -115,7 +130,11 @@ impl Scheduler {
     pub const fn is_balancer(self) -> bool {
         matches!(
             self,
-            Self::HotReads | Self::HotWrites | Self::BalanceRegions | Self::BalanceLeaders
+            Self::GroupLeaders
+                | Self::HotReads
+                | Self::HotWrites
+                | Self::BalanceRegions
+                | Self::BalanceLeaders
         )
     }
 
@@ -130,6 +149,7 @@ impl Scheduler {
             | Self::RuleBoundaries
             | Self::LeaderPreference => Priority::Normal,
             Self::ScatterRange
+            | Self::GroupLeaders
             | Self::HotReads
             | Self::HotWrites
             | Self::MergeRegions
@@ -381,20 +401,22 @@ pub enum ScheduleRequest {
         outage: lost::Outage,
         ranges: Vec<KeyRange>,
     },
-    /// Returns [`ScheduleReply::WithoutMajority`]. Needs [`crate::version::Feature::Problems`].
+    /// Returns [`ScheduleReply::WithoutMajority`]. Needs [`Feature::Problems`].
     WithoutMajority,
     /// `store` no longer hears the Stores in `silent`. Returns [`ScheduleReply::Done`]. Needs
-    /// [`crate::version::Feature::Health`].
+    /// [`Feature::Health`].
     ReportSilent {
         store: StoreId,
         silent: Vec<StoreId>,
     },
     /// Sets labels of the node of `store`, or removes those without a value. Returns
-    /// [`ScheduleReply::Done`]. Needs [`crate::version::Feature::Labels`].
+    /// [`ScheduleReply::Done`]. Needs [`Feature::Labels`].
     LabelNode {
         store: StoreId,
         changes: BTreeMap<String, Option<String>>,
     },
+    /// Returns [`ScheduleReply::Done`]. Needs [`Feature::LeaderGroups`].
+    ReportSharing(sharing::SharingReport),
 }
 
 impl ScheduleRequest {
@@ -415,6 +437,7 @@ impl ScheduleRequest {
             // Like a report, restrictions only repeat what is stored elsewhere.
             Self::ReportHealth { .. }
             | Self::ReportSilent { .. }
+            | Self::ReportSharing(_)
             | Self::SetRestrictions(_)
             | Self::Scores
             | Self::FindUnserved { .. }

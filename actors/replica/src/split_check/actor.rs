@@ -1,6 +1,7 @@
 //! The actor shell around [`SplitCore`], and the handle through which a Store feeds it.
 use super::Meter;
 use super::core::{Activity, Input, Output, Precision, SplitCore, SplitOptions, Usage};
+use super::sharing::{PressureGauge, Sampler};
 use crate::region_peer::core::Delegate;
 use crate::region_peer::{PeerMessage, Waiter};
 use crate::router::Router;
@@ -19,10 +20,13 @@ use troupe_runtime::supervision::{ChildHandle, start_service};
 use troupe_runtime::trace;
 use troupe_storage::engine::{KvEngine, Survey};
 use troupe_storage::failure;
-use troupe_transport::node::PdCaller;
+use troupe_transport::node::{PdCaller, SharedDirectory};
+use troupe_types::pd::schedule::ScheduleRequest;
 use troupe_types::pd::{OperatorRequest, PdError, PdRequest, RegionReport};
 use troupe_types::range_change::SplitCause;
 use troupe_types::request::RegionReply;
+use troupe_types::txn::TxnCommand;
+use troupe_types::version::Feature;
 use troupe_types::{
     Code, Key, KeyRange, Moment, PeerId, ReadCommand, RegionId, StoreId, TraceTags, WriteCommand,
 };
@@ -76,7 +80,16 @@ pub type Gauge = Arc<dyn Fn() -> Usage + Send + Sync>;
 /// The Regions whose meters were used since the last tick.
 type Used = Arc<Mutex<BTreeSet<RegionId>>>;
 
+/// What the reports on shared transactions are made from.
+#[derive(Default)]
+struct Sharing {
+    sampler: Sampler,
+    directory: OnceLock<SharedDirectory>,
+    gauge: OnceLock<PressureGauge>,
+}
+
 struct Shared {
+    sharing: Arc<Sharing>,
     slot: MailboxSlot<SplitChecker>,
     used: Used,
     router: Arc<Router>,
@@ -99,6 +112,8 @@ pub fn start(parts: SplitCheckParts, parent: ActorId) -> SplitCheckHandle {
     let (options, mut latest) = watch::channel(parts.options);
     let gauge = Arc::<OnceLock<Gauge>>::default();
     let shared_gauge = gauge.clone();
+    let sharing = Arc::<Sharing>::default();
+    let shared_sharing = sharing.clone();
     let child = start_service(&env, (parent, name), slot.clone(), move |_| {
         let core = SplitCore::new(*latest.borrow_and_update(), parts.env.now());
         SplitChecker {
@@ -108,9 +123,20 @@ pub fn start(parts: SplitCheckParts, parent: ActorId) -> SplitCheckHandle {
             options: latest.clone(),
             gauge: shared_gauge.clone(),
             is_gauging: false,
+            sharing: shared_sharing.clone(),
+            shared_at: Some(parts.env.now()),
         }
     });
-    SplitCheckHandle(Arc::new(Shared { slot, used, router, engine, options, gauge, _child: child }))
+    SplitCheckHandle(Arc::new(Shared {
+        sharing,
+        slot,
+        used,
+        router,
+        engine,
+        options,
+        gauge,
+        _child: child,
+    }))
 }
 
 impl SplitCheckHandle {
@@ -122,6 +148,23 @@ impl SplitCheckHandle {
     /// Makes splits for load depend on what `gauge` measures. Later calls have no effect.
     pub fn set_gauge(&self, gauge: Gauge) {
         let _ = self.0.gauge.set(gauge);
+    }
+
+    /// Starts to tell PD which Regions share transactions, once the cluster in `directory` allows it.
+    pub fn report_sharing(&self, directory: SharedDirectory) {
+        let _ = self.0.sharing.directory.set(directory);
+    }
+
+    /// Adds what `gauge` measures to those reports. Later calls have no effect.
+    pub fn set_pressure_gauge(&self, gauge: PressureGauge) {
+        let _ = self.0.sharing.gauge.set(gauge);
+    }
+
+    /// Records a transactional command that is about to be executed.
+    pub fn record_txn(&self, region: RegionId, command: &TxnCommand) {
+        if let TxnCommand::Prewrite(prewrite) = command {
+            self.0.sharing.sampler.note(region, prewrite);
+        }
     }
 
     /// Records a read that is about to be served.
@@ -217,6 +260,9 @@ pub struct SplitChecker {
     options: watch::Receiver<SplitOptions>,
     gauge: Arc<OnceLock<Gauge>>,
     is_gauging: bool,
+    sharing: Arc<Sharing>,
+    /// When the last report on shared transactions began; `None` until it has ended.
+    shared_at: Option<Moment>,
 }
 
 impl SplitChecker {
@@ -286,6 +332,33 @@ impl SplitChecker {
             checker.is_gauging = false;
             checker.core.note_usage(usage.unwrap_or_default());
         });
+    }
+
+    /// A report that fails is dropped, because the next one says as much.
+    fn report_sharing(&mut self, cx: &mut Cx<'_, Self>) {
+        let (Sharing { sampler, directory, gauge }, now) = (&*self.sharing, cx.now());
+        let (Some(directory), Some(last)) = (directory.get(), self.shared_at) else { return };
+        if now.since(last) < sampler.pause(directory.load().stores.len()) {
+            return;
+        }
+        let (mut report, gauge) = (sampler.take(self.parts.store), gauge.get().cloned());
+        let has_news = report.prewrites > 0 || gauge.is_some();
+        if !has_news || !directory.allows(Feature::LeaderGroups) {
+            self.shared_at = Some(now);
+            return;
+        }
+        self.shared_at = None;
+        let SplitCheckParts { env, pd, worker, .. } = self.parts.clone();
+        let sent = async move {
+            if let Some(gauge) = gauge {
+                let (reply, pressure) = ReplyTo::channel();
+                worker.run(Box::new(move || reply.send(gauge())));
+                report.pressure = pressure.await.ok();
+            }
+            let request = ScheduleRequest::ReportSharing(report);
+            pd.call(request.into(), env.now().after(PD_TIMEOUT)).await
+        };
+        cx.spawn(sent, move |checker, _, _| checker.shared_at = Some(now));
     }
 
     fn read_meters(&self) -> BTreeMap<RegionId, Activity> {
@@ -369,6 +442,7 @@ impl ActorBehavior for SplitChecker {
             self.step(Input::Configure(options), cx);
         }
         self.read_gauge(cx);
+        self.report_sharing(cx);
         self.step(Input::Tick(self.read_meters()), cx);
         cx.wake_after(self.parts.options.tick, TICK);
     }

@@ -196,7 +196,7 @@ impl Meter {
 
 /// Mixes the bits of a counter. Taking every nth request instead would see only one key of a client
 /// that cycles through n keys.
-fn scramble(count: u64) -> u64 {
+pub(super) fn scramble(count: u64) -> u64 {
     const ODD: u64 = 0x9E37_79B9_7F4A_7C15;
     let mixed = count.wrapping_mul(ODD);
     (mixed ^ (mixed >> 32)).wrapping_mul(ODD) >> 32

@@ -13,6 +13,7 @@ use troupe_types::range_change::{RegionLoad, SplitCause};
 use troupe_types::{Key, KeyRange, Moment, RegionId, SYSTEM_REGION};
 
 mod load;
+mod sharing;
 mod size;
 
 const REGION: RegionId = RegionId(4242);

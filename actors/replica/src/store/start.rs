@@ -392,6 +392,7 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         options: options.split,
     };
     let split_check = split_check::start(split_check, entry.id);
+    split_check.report_sharing(setup.directory.clone());
     let checker = CheckerParts {
         env: env.clone(),
         store: ident.store,

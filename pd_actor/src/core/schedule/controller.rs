@@ -15,6 +15,7 @@ use troupe_types::pd::schedule::{
 };
 use troupe_types::pd::{MAX_PIN_BYTES, OperatorRequest, OperatorState, PdError, RegionReport};
 use troupe_types::raw_value::value_hash;
+use troupe_types::version::ClusterVersion;
 use troupe_types::{Code, Key, KeyRange, Moment, RegionId, SYSTEM_REGION, StoreId, UnixMillis};
 
 /// The number of Regions that a round takes from each [`Lane`].
@@ -431,8 +432,16 @@ impl Serving {
         }
     }
 
+    /// Returns whether every node can decode `scheduler`, in a reply or as the origin of an operator.
+    pub(super) fn has(&self, scheduler: Scheduler) -> bool {
+        // Finding the version takes a pass over the Stores.
+        scheduler.exists_at(ClusterVersion(0)) || scheduler.exists_at(self.state.cluster_version())
+    }
+
     pub(in crate::core) fn is_on(&self, scheduler: Scheduler, unix: UnixMillis) -> bool {
-        self.switch(scheduler, unix) == Switch::On && self.disabled_by(scheduler).is_none()
+        self.switch(scheduler, unix) == Switch::On
+            && self.disabled_by(scheduler).is_none()
+            && self.has(scheduler)
     }
 
     pub(super) fn set_switch(&mut self, scheduler: Scheduler, switch: Switch) {
@@ -463,7 +472,7 @@ impl Serving {
                 totals: status.map(|it| it.totals).unwrap_or_default(),
             }
         };
-        Scheduler::ALL.map(view).into()
+        Scheduler::ALL.into_iter().filter(|it| self.has(*it)).map(view).collect()
     }
 
     pub(super) fn on_scatter(&mut self, mut range: KeyRange) -> Result<(), PdError> {

@@ -33,6 +33,7 @@ pub(super) use draft::Draft;
 
 use super::view::View;
 use balancers::Cursors;
+use balancers::groups::Agenda;
 use troupe_types::pd::OperatorRequest;
 use troupe_types::pd::schedule::Scheduler;
 use troupe_types::{Key, RegionEpoch, RegionId};
@@ -61,18 +62,20 @@ pub struct Plan {
     verdict: Option<String>,
 }
 
-/// The core of one scheduler or checker. It only remembers where its searches stopped.
+/// The core of one scheduler or checker. It only remembers where its searches stopped, and the moves
+/// that take several rounds.
 #[derive(Debug)]
 pub struct Planner {
     scheduler: Scheduler,
     cursors: Cursors,
+    agenda: Agenda,
 }
 
 impl Planner {
     /// Creates the core of `scheduler`.
     #[must_use]
     pub fn new(scheduler: Scheduler) -> Self {
-        Self { scheduler, cursors: Cursors::default() }
+        Self { scheduler, cursors: Cursors::default(), agenda: Agenda::default() }
     }
 
     /// Runs one round. A checker examines `regions`, and the others ignore them.
@@ -83,6 +86,7 @@ impl Planner {
             Scheduler::BalanceRegions => balancers::regions::plan(&mut draft, cursors),
             Scheduler::BalanceLeaders => balancers::leaders::plan(&mut draft, cursors),
             Scheduler::EvictLeaders => balancers::evict::plan(&mut draft, cursors),
+            Scheduler::GroupLeaders => balancers::groups::plan(&mut draft, &mut self.agenda),
             Scheduler::HotReads => balancers::hot::plan_reads(&mut draft, cursors),
             Scheduler::HotWrites => balancers::hot::plan_writes(&mut draft, cursors),
             Scheduler::ScatterRange => balancers::scatter::plan(&mut draft),

@@ -1,11 +1,11 @@
 //! Dispatches the requests about scheduling.
 use crate::core::Turn;
-use crate::core::serving::{MAX_PAGE, Serving, check_limit};
+use crate::core::serving::{MAX_PAGE, Serving, check_limit, refuse};
 use troupe_types::pd::PdError;
 use troupe_types::pd::schedule::{
     ScheduleReply as Reply, ScheduleRequest as Request, StoreTuning, Switch,
 };
-use troupe_types::{UnixMillis, to_millis};
+use troupe_types::{Code, UnixMillis, to_millis};
 
 impl Serving {
     pub(in crate::core) fn on_schedule_request(
@@ -19,6 +19,7 @@ impl Serving {
             Request::ReportSilent { store, silent } => {
                 self.on_silent(store, &silent, now).map(done)
             }
+            Request::ReportSharing(report) => self.on_sharing(report, now).map(done),
             Request::Scores => Ok(Reply::Scores(self.scores(now))),
             Request::TuneStore { store, region_weight, leader_weight, snapshots } => {
                 let change = |old: StoreTuning| StoreTuning {
@@ -30,6 +31,12 @@ impl Serving {
             }
             Request::LabelNode { store, changes } => self.on_label_node(store, &changes).map(done),
             Request::Schedulers => Ok(Reply::Schedulers(self.schedulers(turn))),
+            Request::SwitchScheduler { scheduler, .. }
+            | Request::PauseScheduler { scheduler, .. }
+                if !self.has(scheduler) =>
+            {
+                refuse(Code::NotSupported, "this scheduler needs every node to be upgraded")
+            }
             Request::SwitchScheduler { scheduler, is_on } => {
                 self.set_switch(scheduler, if is_on { Switch::On } else { Switch::Off });
                 Ok(Reply::Schedulers(self.schedulers(turn)))

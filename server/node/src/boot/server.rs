@@ -117,6 +117,9 @@ impl Server {
             if let Some(gauge) = usage::gauge(&env, &config, &network.directory) {
                 store.split_check.set_gauge(gauge);
             }
+            if let Some(gauge) = usage::pressure_gauge(&env, &config, &network.directory) {
+                store.split_check.set_pressure_gauge(gauge);
+            }
         }
         let (pd, access) = (node.pd_client.clone(), network.access.clone());
         let search = network.search(&node, &boot, &parts.info);

@@ -1,5 +1,5 @@
-//! Measures what this process uses: how busy its threads are, so that Regions split for load only when it
-//! helps, and its CPU time and memory, for the node's history.
+//! Measures what this process uses: how busy its threads are, so that Regions split and leaders part only when
+//! it helps, and its CPU time and memory, for the node's history.
 use super::sizing;
 use crate::node::ROOT;
 use rustix::time::{ClockId, clock_gettime};
@@ -8,12 +8,15 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use troupe_actors::node::SharedDirectory;
-use troupe_actors::replica::split_check::{Gauge, Usage};
+use troupe_actors::replica::split_check::{Gauge, PressureGauge, Usage};
 use troupe_actors::runtime::env::Env;
 use troupe_actors::runtime::observe::history::{self, Capacity};
 use troupe_actors::runtime::supervision::ChildHandle;
 use troupe_config::Config;
+use troupe_terminal::resources::cores::Cores;
 use troupe_terminal::resources::{self, Resources};
+use troupe_types::pd::schedule::sharing::Pressure;
+use troupe_types::raw_value::value_hash;
 
 /// The unit of CPU time in `/proc`, which Linux fixes.
 const CLOCK_TICK: Duration = Duration::from_millis(10);
@@ -34,6 +37,29 @@ pub(super) fn gauge(env: &Env, config: &Config, directory: &SharedDirectory) -> 
         let (thread_percent, total) = percents(&before, &last.1, last.0.since(then));
         let node_percent = (total as f64 / cores) as u64;
         Usage { thread_percent, node_percent, actor_threads, stores: directory.load().stores.len() }
+    }))
+}
+
+/// Returns a gauge for one Store's reports to PD, or `None` if the system does not report on cores.
+pub(super) fn pressure_gauge(
+    env: &Env,
+    config: &Config,
+    directory: &SharedDirectory,
+) -> Option<PressureGauge> {
+    let (own, cores) = (gauge(env, config, directory)?, Cores::read(Path::new("/"))?);
+    let memory_bytes = Resources::of_this_process().memory.map_or(0, |it| it.total);
+    let (clock, machine) = (env.clock.clone(), value_hash(cores.name.as_bytes()));
+    let last = Mutex::new((clock.now(), cores.times()));
+    Some(Arc::new(move || {
+        let mut last = last.lock().unwrap_or_else(PoisonError::into_inner);
+        let (then, before) = std::mem::replace(&mut *last, (clock.now(), cores.times()));
+        let (usage, percent) = (own(), |value: u64| value.min(100) as u8);
+        Pressure {
+            own_percent: percent(usage.thread_percent.max(usage.node_percent)),
+            machine_percent: percent(cores.percent(before, last.1, last.0.since(then))),
+            machine,
+            memory_bytes,
+        }
     }))
 }
 

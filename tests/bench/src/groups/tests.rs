@@ -28,6 +28,7 @@ pub fn cell(workload: Workload, clients: usize, ops_per_second: f64) -> Cell {
         }),
         client_cpu_us: 5.0,
         steal_percent: 0.0,
+        leading_nodes: None,
     }
 }
 

@@ -17,6 +17,7 @@ fn cell(operations: u64, errors: u64) -> Cell {
         servers: Some(PerOperation::default()),
         client_cpu_us: 1.0,
         steal_percent: 0.0,
+        leading_nodes: None,
     }
 }
 

@@ -14,7 +14,7 @@ mod troupe;
 pub use peer::check_installed;
 
 use super::client::Protocol;
-use super::options::TargetName;
+use super::options::{Leaders, TargetName};
 use super::process::{Disk, Usage};
 use crate::cli::RunArgs;
 use reqwest::{Method, RequestBuilder};
@@ -73,18 +73,20 @@ impl Servers {
     /// Starts the servers and waits until they are ready.
     pub async fn start(name: TargetName, start: &Start<'_>) -> Result<Self, CliError> {
         let size = (start.args.nodes, start.args.regions);
+        let balance =
+            (start.args.leaders == Leaders::Pd).then(|| "schedule.balance=true".to_owned());
+        let settings = Vec::from_iter(balance.into_iter().chain(start.args.set.iter().cloned()));
         let servers = match name {
             TargetName::Troupe
             | TargetName::TroupeEncrypted
             | TargetName::TroupeHttp2
             | TargetName::TroupeGrpc
             | TargetName::TroupeBatch => {
-                troupe::start(name, None, size, &start.args.set, start.folder).await
+                troupe::start(name, None, size, &settings, start.folder).await
             }
             TargetName::TroupeTls => {
                 // Recording stays on as without TLS, so that only the cost of TLS is compared.
-                let settings =
-                    [&["actors.record-data=true".to_owned()], &start.args.set[..]].concat();
+                let settings = [&["actors.record-data=true".to_owned()], &settings[..]].concat();
                 troupe::start(name, None, size, &settings, start.folder).await
             }
             TargetName::Etcd => Self::etcd(start.folder).await,

@@ -306,7 +306,7 @@ fn a_scheduler_is_paused_removed_and_added() {
         wire.ctl("POST", &path, json!({ "delay": 600 })).await;
         assert_eq!(status().await, "paused");
         let paused = wire.pd_report("schedulers?status=paused&timestamp=true").await;
-        assert!(paused[2]["name"] == name && paused[2]["resume_at"].is_string(), "{paused}");
+        assert!(paused[3]["name"] == name && paused[3]["resume_at"].is_string(), "{paused}");
         wire.ctl("DELETE", &path, Value::Null).await;
         assert_eq!(status().await, "disabled");
         wire.ctl("POST", &path, json!({ "delay": 0 })).await;

@@ -127,6 +127,7 @@ impl StoreHandle {
         if let Some(refusal) = self.refuse_future(target, command.newest_ts()).await? {
             return Ok(RegionReply::Txn(Box::new(Err(refusal))));
         }
+        self.split_check.record_txn(target.region, &command);
         let (reply, answer) = ReplyTo::channel();
         let message = SchedulerMessage::submit_hinted(command, hints, target, deadline, reply);
         let sent = self.scheduler.port.tell_by(message, deadline);

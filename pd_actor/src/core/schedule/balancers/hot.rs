@@ -12,7 +12,8 @@ use troupe_types::pd::{OperatorRequest, RegionReport};
 
 /// Loads fluctuate far more than sizes.
 const TOLERANCE: u32 = 25;
-const LEADER_LOAD: Measure = Measure { score: |_, tally| tally.leader_load, tolerance: TOLERANCE };
+pub(super) const LEADER_LOAD: Measure =
+    Measure { score: |_, tally| tally.leader_load, tolerance: TOLERANCE };
 const WRITE_LOAD: Measure = Measure { score: |_, tally| tally.write_load, tolerance: TOLERANCE };
 /// A round looks at this many of the busiest Stores. Their load may be single keys that cannot be
 /// spread, so it also looks at as many others, in turn.

@@ -7,8 +7,8 @@ pub(in crate::core::schedule) fn plan(draft: &mut Draft<'_>, cursors: &mut Curso
     if !draft.knows_cluster() {
         return;
     }
-    let tolerance = draft.view.options.schedule.tolerance_percent;
-    let measure = Measure { score: |store, tally| store.leader_score(tally), tolerance };
+    let measure = measure(draft);
+    let tolerance = measure.tolerance;
     let targets = measure.rank(draft, |store| store.is_steady && store.tuning.leader_weight > 0);
     let sources = measure.sources(draft, targets.first());
     for &from in cursors.sources(&sources) {
@@ -26,6 +26,11 @@ pub(in crate::core::schedule) fn plan(draft: &mut Draft<'_>, cursors: &mut Curso
             "Store {from} has more leaders than Store {to}, but no leader that is free to move would even them out"
         ),
     });
+}
+
+pub(super) fn measure(draft: &Draft<'_>) -> Measure {
+    let tolerance = draft.view.options.schedule.tolerance_percent;
+    Measure { score: |store, tally| store.leader_score(tally), tolerance }
 }
 
 fn transfer(draft: &mut Draft<'_>, report: &RegionReport, measure: Measure) {

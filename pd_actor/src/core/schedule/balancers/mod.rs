@@ -3,6 +3,7 @@
 //! A move must leave the source with at least the score of the target, give or take half a Region.
 //! The opposite move then never qualifies, so with steady figures the schedulers come to rest.
 pub(super) mod evict;
+pub(super) mod groups;
 pub(super) mod hot;
 pub(super) mod leaders;
 pub(super) mod regions;
@@ -17,7 +18,8 @@ use crate::core::view::ROLES;
 use std::collections::{BTreeMap, BTreeSet};
 use troupe_types::pd::RegionReport;
 use troupe_types::pd::rules::Activity;
-use troupe_types::{RegionId, SYSTEM_REGION, StoreId};
+use troupe_types::pd::schedule::Scheduler;
+use troupe_types::{Region, RegionId, SYSTEM_REGION, StoreId};
 
 /// The number of Stores that a scheduler tries to relieve in one round.
 const SOURCES_PER_ROUND: usize = 64;
@@ -146,11 +148,19 @@ impl<'a> Draft<'a> {
     /// Like [`Draft::whole`], unless the Region is restricted, is being placed on request, or was a short
     /// while ago.
     fn movable(&self, id: RegionId) -> Option<RegionReport> {
+        self.whole(id).filter(|report| !self.is_reserved(&report.region))
+    }
+
+    fn is_reserved(&self, Region { id, range, .. }: &Region) -> bool {
         let scattering = self.scattering.get_or_init(|| scatter::current_range(self.view));
-        let is_scattering = |range| scattering.iter().any(|it| it.intersect(range).is_some());
-        let report = self.whole(id).filter(|_| !self.is_held(id))?;
-        let is_allowed = self.view.denials.allow(Activity::Scheduling, &report.region.range);
-        (is_allowed && !is_scattering(&report.region.range)).then_some(report)
+        self.is_held(*id)
+            || !self.view.denials.allow(Activity::Scheduling, range)
+            || scattering.iter().any(|it| it.intersect(range).is_some())
+    }
+
+    /// Returns whether this scheduler must leave the Region's leader to `group-leaders`.
+    fn is_grouped(&self, region: RegionId) -> bool {
+        self.scheduler != Some(Scheduler::ScatterRange) && self.view.groups.contains(region)
     }
 
     /// Like [`crate::core::view::View::leader_cost`], including this draft's proposals.
@@ -175,10 +185,17 @@ impl<'a> Draft<'a> {
     /// Returns whether balancing may put the Region's leader on `store`, given a replica there.
     fn may_lead(&self, report: &RegionReport, store: &Candidate<'_>) -> bool {
         let (view, region) = (self.view, &report.region);
+        self.suits_leader(report, store)
+            && !self.is_grouped(region.id)
+            && !view.controller.cooldowns.has(region.id, Cooldown::LeaderOn(store.id))
+    }
+
+    /// Like [`Draft::may_lead`], regardless of groups and recent moves.
+    fn suits_leader(&self, report: &RegionReport, store: &Candidate<'_>) -> bool {
+        let (view, region) = (self.view, &report.region);
         store.is_steady
             && store.tuning.leader_weight > 0
             && store.has_room(report.approximate_bytes)
-            && !view.controller.cooldowns.has(region.id, Cooldown::LeaderOn(store.id))
             && (view.is_first_choice(region, store.id)
                 || !view.is_first_choice(region, report.leader.store))
     }
@@ -204,9 +221,13 @@ impl<'a> Draft<'a> {
         let role = region.peer_on(from).map(|peer| peer.role).unwrap_or_default();
         let vacancy = self.vacancy(report, role, Some(from));
         let (now, bytes) = (vacancy.crowding_now(self), self.view.routes.figures(region.id).bytes);
+        let stays_with_group = from == report.leader.store
+            && self.is_grouped(region.id)
+            && self.store(from).is_some_and(|it| !it.is_low_on_space(0));
         move |store| {
             self.count_effort();
             store.is_steady
+                && !stays_with_group
                 && region.peer_on(store.id).is_none()
                 && vacancy.crowding(store).is_some_and(|crowding| crowding <= now)
                 && !store.is_low_on_space(bytes)

@@ -88,6 +88,7 @@ fn check(checker: Scheduler, draft: &Draft<'_>, report: &RegionReport) -> Option
         Scheduler::LeaderPreference => leader_preference(draft, report),
         Scheduler::EvictLeaders
         | Scheduler::ScatterRange
+        | Scheduler::GroupLeaders
         | Scheduler::HotReads
         | Scheduler::HotWrites
         | Scheduler::MergeRegions
