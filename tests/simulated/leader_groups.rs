@@ -15,7 +15,7 @@ use troupe_types::txn::session::{OneShot, TxnOp};
 use troupe_types::{NodeId, SYSTEM_REGION};
 
 const KEYS: u8 = 8;
-const GATEWAY: NodeId = NodeId(1);
+const GATEWAY: NodeId = NodeId(2);
 
 /// Returns the nodes that lead the accounts, or nothing while one has no leader.
 fn leaders(cluster: &Cluster) -> BTreeSet<NodeId> {
@@ -45,7 +45,12 @@ async fn with_transfers(cluster: &Cluster, act: impl Future<Output = ()>) {
         is_over.set(true);
     });
     let (rows, _) = cluster.values(GATEWAY, &Vec::from_iter((0..KEYS).map(key)), None).await;
-    assert_eq!(rows.into_iter().map(|it| it.unwrap().0.parse::<i64>().unwrap()).sum::<i64>(), 0);
+    assert_eq!(
+        rows.into_iter()
+            .map(|it| String::from_utf8_lossy(&it.unwrap().0).parse::<i64>().unwrap())
+            .sum::<i64>(),
+        0
+    );
 }
 
 async fn assert_stays(cluster: &Cluster, seconds: u32) {
@@ -96,7 +101,7 @@ fn leaders_gather_stay_through_a_split_and_a_failover_and_part_on_a_saturated_st
 
 #[test]
 fn the_scheduler_waits_until_the_last_node_is_upgraded() {
-    let old = NodeId(3);
+    let old = NodeId(1);
     in_cluster(Plan { balances: true, outdated: vec![old], ..plan(8_902) }, |cluster| async move {
         let scheduler = Scheduler::GroupLeaders;
         let ask =

@@ -4,7 +4,7 @@
 //! connect, and that have most of their shared transactions among themselves. Every threshold is
 //! lower for a Region that is already in a group, so that noise does not make it come and go.
 //!
-//! Nothing here is stored. A new leader of PD has the groups again before its Stores have warmed up.
+//! Nothing here is stored. A new leader of PD has samples again before its Stores have warmed up.
 mod pressures;
 
 pub use pressures::{Pressures, SATURATED_PERCENT, Strain};
@@ -31,7 +31,9 @@ const WEAK: f64 = 8.0;
 /// A group is not gathered until most of its Regions have had samples in one for this long.
 const RIPE_AFTER: Duration = Duration::from_secs(10);
 /// The parts of a split count as grouped for this long, until samples can tell.
-const INHERITED_FOR: Duration = Duration::from_secs(20);
+const PRESUMED_FOR: Duration = Duration::from_secs(20);
+/// So does every Region that is sampled this soon after a change of PD's leader.
+const NEW_LEADER_FOR: Duration = Duration::from_secs(10);
 
 /// What it takes to be in a group.
 struct Bar {
@@ -119,8 +121,8 @@ pub struct Groups {
     all: Vec<Group>,
     /// Since when each Region has been in a group.
     members: BTreeMap<RegionId, Moment>,
-    /// When each was split off a member.
-    heirs: BTreeMap<RegionId, Moment>,
+    /// Since when each has been presumed to be in one.
+    presumed: BTreeMap<RegionId, Moment>,
 }
 
 impl Groups {
@@ -133,7 +135,7 @@ impl Groups {
     /// Returns whether the other balancers must leave the Region's leader where it is.
     #[must_use]
     pub fn contains(&self, region: RegionId) -> bool {
-        self.members.contains_key(&region) || self.heirs.contains_key(&region)
+        self.members.contains_key(&region) || self.presumed.contains_key(&region)
     }
 
     /// Keeps the `children` of a split with their `parent`.
@@ -144,9 +146,13 @@ impl Groups {
         now: Moment,
     ) {
         if self.contains(parent) {
-            let room = MAX_LINKS.saturating_sub(self.heirs.len());
-            self.heirs.extend(children.take(room).map(|child| (child, now)));
+            self.presume(children, now);
         }
+    }
+
+    fn presume(&mut self, regions: impl IntoIterator<Item = RegionId>, now: Moment) {
+        let room = MAX_LINKS.saturating_sub(self.presumed.len());
+        self.presumed.extend(regions.into_iter().take(room).map(|region| (region, now)));
     }
 
     fn add(&mut self, (a, b): (RegionId, RegionId), transactions: f64, now: Moment) {
@@ -163,7 +169,7 @@ impl Groups {
     /// Forgets what is old, and returns each Region's sum.
     fn age(&mut self, routes: &Routes, elapsed: Duration, now: Moment) -> BTreeMap<RegionId, Sum> {
         self.seconds = (self.seconds + elapsed.as_secs_f64()) * KEPT;
-        self.heirs.retain(|_, at| now.since(*at) < INHERITED_FOR);
+        self.presumed.retain(|_, at| now.since(*at) < PRESUMED_FOR);
         let mut sums = BTreeMap::<RegionId, Sum>::new();
         self.links.retain(|(a, b), link| {
             link.transactions *= KEPT;
@@ -263,7 +269,12 @@ fn suits_a_store(group: &Group, bar: &Bar, routes: &Routes, pressures: &Pressure
 }
 
 impl Serving {
-    pub(super) fn on_sharing(&mut self, report: SharingReport, now: Moment) -> Result<(), PdError> {
+    pub(super) fn on_sharing(
+        &mut self,
+        report: SharingReport,
+        turn: &Turn<'_>,
+    ) -> Result<(), PdError> {
+        let now = turn.now;
         let SharingReport { store, prewrites, samples, pressure } = report;
         self.state.live_store(store)?;
         if samples.len() > MAX_SAMPLES {
@@ -273,6 +284,9 @@ impl Serving {
             );
         }
         pressure.into_iter().for_each(|pressure| self.pressures.note(store, pressure, now));
+        if samples.is_empty() || !self.is_on(Scheduler::GroupLeaders, turn.unix) {
+            return Ok(());
+        }
         let each = prewrites as f64 / samples.len() as f64;
         for (region, primary) in samples {
             let other = self.routes.by_key(&primary).map(|route| route.region.id);
@@ -280,6 +294,9 @@ impl Serving {
             if let Some(other) = other.filter(|it| *it != region && is_data(*it) && is_data(region))
             {
                 self.groups.add((region, other), each, now);
+                if now.since(self.began) < NEW_LEADER_FOR {
+                    self.groups.presume([region, other], now);
+                }
             }
         }
         Ok(())

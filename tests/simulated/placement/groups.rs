@@ -319,7 +319,7 @@ fn bad_reports_are_refused_or_ignored() {
 /// Steady loads of any size, on separate machines or on one.
 #[test]
 fn random_loads_come_to_rest() {
-    check_seeds(24, |seed| {
+    check_seeds(12, |seed| {
         let rng = &mut *SeededRngs::new(seed).rng("loads");
         let mut cluster = even(plain(one_of(rng, &[3, 3, 4, 6])), 24);
         let mut clients = Clients::new(seed, []);

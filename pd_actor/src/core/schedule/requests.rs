@@ -19,7 +19,7 @@ impl Serving {
             Request::ReportSilent { store, silent } => {
                 self.on_silent(store, &silent, now).map(done)
             }
-            Request::ReportSharing(report) => self.on_sharing(report, now).map(done),
+            Request::ReportSharing(report) => self.on_sharing(report, turn).map(done),
             Request::Scores => Ok(Reply::Scores(self.scores(now))),
             Request::TuneStore { store, region_weight, leader_weight, snapshots } => {
                 let change = |old: StoreTuning| StoreTuning {

@@ -12,8 +12,10 @@ const MIN_GAP: f64 = 20.0;
 /// Half of the gap would even the Stores out. This much of it may move, so the target ends up less busy
 /// than the source was, and never hands the load back.
 const MOST_OF_GAP: f64 = 0.7;
-/// A division stops at this share of the gap, unless its first Region takes more.
+/// A division stops at this share of the gap, unless that cuts through far more transactions.
 const ENOUGH_OF_GAP: f64 = 0.6;
+/// The most for a single Region, since nothing smaller can move.
+const ONE_REGION_OF_GAP: f64 = 0.8;
 /// If whole groups take this many percent off a Store, none is divided until the result shows.
 const ENOUGH_PERCENT: f64 = 10.0;
 /// The number of Stores that one round relieves, and of groups that it considers on each.
@@ -139,7 +141,7 @@ fn divide(
     // Each step has the Region that moves, and the totals of the cost and of the parted transactions.
     let (mut steps, mut moved, mut cut) = (Vec::new(), 0.0, 0.0);
     loop {
-        let room = gap * if steps.is_empty() { MOST_OF_GAP } else { ENOUGH_OF_GAP } - moved;
+        let room = gap * if steps.is_empty() { ONE_REGION_OF_GAP } else { MOST_OF_GAP } - moved;
         let fitting = rest.iter().filter(|(_, (.., cost))| *cost <= room);
         let loosest = fitting.min_by(|(_, a), (_, b)| (a.0 / a.1).total_cmp(&(b.0 / b.1)));
         let Some((&region, &(parted, _, cost))) = loosest else { break };
@@ -150,9 +152,12 @@ fn divide(
         (moved, cut) = (moved + cost, cut + parted);
         steps.push((region, moved, cut));
     }
-    // Stopping early is better where the group has a seam.
+    // Where the group has a seam, that is the best place to stop.
     let worthwhile = steps.iter().enumerate().filter(|(_, it)| it.1 > 0.0 && it.1 * 2.0 > moved);
-    let best = worthwhile.min_by(|(_, a), (_, b)| (a.2 / a.1).total_cmp(&(b.2 / b.1)));
+    let harm = |&(_, moved, cut): &(RegionId, f64, f64)| {
+        (if moved > gap * ENOUGH_OF_GAP { cut + cut.abs() } else { cut }) / moved
+    };
+    let best = worthwhile.min_by(|(_, a), (_, b)| harm(a).total_cmp(&harm(b)));
     let chosen =
         BTreeSet::from_iter(steps[..best.map_or(0, |(at, _)| at + 1)].iter().map(|it| it.0));
     able.retain(|it| chosen.contains(&it.region.id));
