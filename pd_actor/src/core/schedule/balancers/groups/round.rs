@@ -16,22 +16,22 @@ const BUSIEST: usize = 1024;
 pub(super) type Parts = BTreeMap<StoreId, Vec<RegionId>>;
 
 pub(super) struct Round<'r, 'a> {
-    pub draft: &'r Draft<'a>,
-    pub agenda: &'r mut Agenda,
+    pub(super) draft: &'r Draft<'a>,
+    pub(super) agenda: &'r mut Agenda,
     requests: RefCell<BTreeMap<StoreId, f64>>,
 }
 
 impl<'r, 'a> Round<'r, 'a> {
-    pub fn new(draft: &'r Draft<'a>, agenda: &'r mut Agenda) -> Self {
+    pub(super) fn new(draft: &'r Draft<'a>, agenda: &'r mut Agenda) -> Self {
         Self { draft, agenda, requests: RefCell::default() }
     }
 
-    pub fn explain(&mut self, why: impl FnOnce() -> String) {
+    pub(super) fn explain(&mut self, why: impl FnOnce() -> String) {
         self.agenda.obstacle.get_or_insert_with(why);
     }
 
     /// Returns where the group is led, or `None` while it is being moved.
-    pub fn parts(&self, group: &Group) -> Option<Parts> {
+    pub(super) fn parts(&self, group: &Group) -> Option<Parts> {
         let mut parts = Parts::new();
         for region in group.regions() {
             if self.agenda.is_moving(region) {
@@ -44,32 +44,32 @@ impl<'r, 'a> Round<'r, 'a> {
     }
 
     /// Returns those of `regions` whose leaders may move now.
-    pub fn transferable(&self, regions: &[RegionId]) -> Vec<RegionReport> {
+    pub(super) fn transferable(&self, regions: &[RegionId]) -> Vec<RegionReport> {
         let untried = regions.iter().filter(|region| !self.agenda.has_failed(**region));
         untried.filter_map(|region| self.draft.transferable(*region)).collect()
     }
 
-    pub fn strain(&self, store: StoreId) -> Strain {
+    pub(super) fn strain(&self, store: StoreId) -> Strain {
         self.draft.view.pressures.strain(store, self.draft.view.now)
     }
 
     /// Returns how busy `store` will be once the transfers that have been decided show.
-    pub fn percent(&self, store: StoreId) -> f64 {
+    pub(super) fn percent(&self, store: StoreId) -> f64 {
         self.strain(store).percent() + self.agenda.expected(store)
     }
 
     /// Returns whether the Stores share cores that have no time to spare.
-    pub fn share_full_cores(&self, a: StoreId, b: StoreId) -> bool {
+    pub(super) fn share_full_cores(&self, a: StoreId, b: StoreId) -> bool {
         let (a, b) = (self.strain(a), self.strain(b));
         a.shares_cores_with(b) && a.machine_percent.max(b.machine_percent) >= FULL_PERCENT
     }
 
-    pub fn load(&self, regions: impl IntoIterator<Item = RegionId>) -> f64 {
+    pub(super) fn load(&self, regions: impl IntoIterator<Item = RegionId>) -> f64 {
         regions.into_iter().map(|region| self.draft.view.routes.load(region)).sum()
     }
 
     /// Returns the requests per second to the leaders on `store`.
-    pub fn requests(&self, store: StoreId) -> f64 {
+    pub(super) fn requests(&self, store: StoreId) -> f64 {
         *self.requests.borrow_mut().entry(store).or_insert_with(|| {
             let busy = self.draft.view.routes.on(store).into_iter().flat_map(|it| &it.busy_leaders);
             self.load(busy.rev().take(BUSIEST).map(|(_, region)| *region))
@@ -78,7 +78,7 @@ impl<'r, 'a> Round<'r, 'a> {
 
     /// Returns the percent of CPU time that `load` takes. It asks the Store with more requests, because
     /// the other may spend most of its time as a follower.
-    pub fn cost(&self, load: f64, from: StoreId, to: StoreId) -> f64 {
+    pub(super) fn cost(&self, load: f64, from: StoreId, to: StoreId) -> f64 {
         let store = if self.requests(to) > self.requests(from) { to } else { from };
         self.strain(store).own_percent * load / self.requests(store).max(load).max(1.0)
     }
