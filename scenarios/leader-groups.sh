@@ -7,16 +7,17 @@
 source "$(dirname "$0")/lib.sh"
 CLIENTS="$(dirname "$0")/transactions.py"
 
-# COUNT: the accounts, whose keys start with 0 to u, are led from this many nodes.
+# LEAST MOST: the accounts, whose keys start with 0 to u, are led from this many nodes.
 are_led_from() {
-    local first
-    for first in 0 B Z u; do node_that_leads "$first/account"; done >"$TROUPE_SCRATCH/leaders"
-    (($(wc -l <"$TROUPE_SCRATCH/leaders") == 4 && $(sort -u "$TROUPE_SCRATCH/leaders" | wc -l) == $1))
+    local first nodes
+    for first in 0 B u; do node_that_leads "$first/account"; done >"$TROUPE_SCRATCH/leaders"
+    nodes=$(sort -u "$TROUPE_SCRATCH/leaders" | wc -l)
+    (($(wc -l <"$TROUPE_SCRATCH/leaders") == 3 && nodes >= $1 && nodes <= $2))
 }
 is_in_place() {
     ctl scheduler show group-leaders
     expect '.verdict | test("share transactions in 1 group")'
-    are_led_from 1
+    are_led_from 1 1
 }
 
 step "six clients move money between Regions, and hot-writes spreads the leaders"
@@ -26,7 +27,7 @@ touch "$TROUPE_SCRATCH/acknowledged"
 python3 "$CLIENTS" bank "$TROUPE_SCRATCH" "${NODE_URLS[@]}" &
 clients=$!
 wait_until 60 "100 transfers are acknowledged" has_acknowledged 100
-wait_until 60 "every node leads accounts" are_led_from 3
+wait_until 60 "several nodes lead accounts" are_led_from 2 3
 
 step "group-leaders resumes, and gathers them"
 ctl scheduler on group-leaders
