@@ -54,6 +54,10 @@ impl<T> Cache<T> {
         self.contents.lock().entries.get(key).filter(|it| it.valid.contains(&ts)).cloned()
     }
 
+    pub(crate) fn clear(&self) {
+        *self.contents.lock() = Contents { entries: LruCache::unbounded(), bytes: 0 };
+    }
+
     pub(crate) fn insert(&self, key: CacheKey, mut entry: Entry<T>) {
         entry.bytes +=
             ENTRY_OVERHEAD_BYTES + key.range.start.len() + key.range.end.len() + key.plan.len();

@@ -52,6 +52,12 @@ impl Default for Coprocessor {
 }
 
 impl Coprocessor {
+    /// Frees the cached results and columns. Compiled modules stay, because running queries need them.
+    pub fn clear_caches(&self) {
+        self.results.clear();
+        self.columns.clear();
+    }
+
     /// Executes `task`, using the caches if the `version` of `snapshot` is known. Returns [`ReadReply::Query`],
     /// [`ReadReply::ModuleMissing`], or [`ReadReply::TooLong`] if the result for the first row does not fit.
     pub fn run(

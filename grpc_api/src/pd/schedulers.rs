@@ -69,7 +69,8 @@ pub(super) async fn list(call: &Call, status: &str, with_times: bool) -> Report 
     let all = all(call).await?;
     let mut listed = Vec::from_iter(all.iter().map(|it| (it.scheduler.name(), it.switch)));
     for (name, ours) in PD_NAMES {
-        let mut switches = ours.iter().map(|it| switch_of(&all, *it));
+        // During an upgrade, a new scheduler does not exist yet.
+        let mut switches = all.iter().filter(|it| ours.contains(&it.scheduler)).map(|it| it.switch);
         listed.extend(switches.find(|it| is_listed(*it)).map(|switch| (name, switch)));
     }
     if !evictions::evicted(call).await?.is_empty() {

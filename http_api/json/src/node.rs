@@ -235,7 +235,7 @@ pub struct ReadyOut {
 pub struct SickOut {
     pub node: u64,
     pub store: u64,
-    /// `log`, `engine`, `compactions`, `reads`, `cpu`, `network` or `flapping`. More may be added.
+    /// `log`, `engine`, `compactions`, `reads`, `cpu`, `network`, `flapping` or `memory`. More may be added.
     pub cause: &'static str,
     pub why: String,
 }

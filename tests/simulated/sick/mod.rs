@@ -1,6 +1,8 @@
 //! One sick part never stops the cluster: a fixed liveness run for each kind of fault. Unless a test
 //! says otherwise, node 1 is the sick one, and leads PD and all Regions when the fault begins.
+use crate::cluster::{KEY, SECOND, in_cluster, plan};
 use std::time::Duration;
+use troupe_actors::runtime::observe::memory::Pressure;
 use troupe_tests::sim::live::{Ailment, Case, Delay, Fault, Kind, Lead, Load, Part, Peers, Ways};
 use troupe_tests::sim::net::LinkFault;
 use troupe_tests::sim::run::{RunOptions, run};
@@ -183,4 +185,17 @@ pub fn no_leader_moves_when_all_disks_are_slow() {
 #[test]
 fn no_leader_moves_in_a_busy_and_healthy_cluster() {
     passes(Case { load: Load::Crowded, ..Case::of(Kind::Healthy, &[]) });
+}
+
+#[test]
+fn leaders_leave_a_node_that_rejects_writes_for_lack_of_memory() {
+    in_cluster(plan(1), |cluster| async move {
+        let region = cluster.region_of(KEY).await;
+        let full = cluster.wait_for_leader(region).await;
+        let gateway = cluster.others(full)[0];
+        cluster.service(full).env().observer.memory.post(0, Pressure::Refusing);
+        assert!(cluster.try_put(gateway, (KEY, 1), SECOND).await.is_err());
+        cluster.try_put(gateway, (KEY, 2), 15 * SECOND).await.unwrap();
+        assert_ne!(cluster.wait_for_leader(region).await, full);
+    });
 }

@@ -11,6 +11,7 @@ use std::time::Duration;
 use troupe_runtime::cell::{ActorBehavior, Cx, Delivery, Message, Port};
 use troupe_runtime::env::{Env, Rng, Worker};
 use troupe_runtime::observe::health::Symptom;
+use troupe_runtime::observe::memory::Pressure;
 use troupe_runtime::observe::{Query, Report};
 use troupe_storage::engine::KvEngine;
 use troupe_transport::Transport;
@@ -94,6 +95,11 @@ impl Health {
             (Symptom::Log, meters.log.take_delay(now)),
             (Symptom::Engine, meters.engine.take_delay(now)),
             (Symptom::Reads, meters.reads.take_delay(now).max(test_read)),
+            // A rejected write is retried, so it is delayed for as long as this lasts.
+            (
+                Symptom::Memory,
+                (env.observer.memory.pressure() == Pressure::Refusing).then_some(passed),
+            ),
         ];
         Measured {
             delays: all.into_iter().filter_map(|(kind, delay)| Some((kind, delay?))).collect(),

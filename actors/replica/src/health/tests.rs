@@ -96,6 +96,7 @@ fn a_store_that_is_slower_than_its_peers_is_sick_within_five_seconds_and_recover
         (delayed(Engine, 80), Engine),
         (Measured { is_in_debt: true, ..delayed(Engine, 900) }, Compactions),
         (delayed(Reads, 300), Reads),
+        (delayed(Memory, 500), Memory),
         (Measured { lateness: ms(90), ..syncs(90) }, Cpu),
     ];
     for (measured, symptom) in cases {

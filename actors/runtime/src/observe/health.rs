@@ -24,6 +24,8 @@ pub enum Symptom {
     Network,
     /// Other Stores keep losing it and finding it again.
     Flapping,
+    /// The node rejects writes for lack of memory.
+    Memory,
 }
 
 impl Symptom {
@@ -38,6 +40,7 @@ impl Symptom {
             Self::Reads => "reads",
             Self::Network => "network",
             Self::Flapping => "flapping",
+            Self::Memory => "memory",
         }
     }
 }
@@ -70,6 +73,7 @@ impl fmt::Display for Sickness {
             Symptom::Reads => "a read from its disk takes",
             Symptom::Network => "its answers to other nodes are lost, or late by",
             Symptom::Flapping => return f.write_str("it keeps going away and coming back"),
+            Symptom::Memory => return f.write_str("it rejects writes for lack of memory"),
         };
         let [delay, normal] = [self.delay, self.normal].map(|it| it.as_secs_f64() * 1000.0);
         write!(f, "{what} {delay:.0} ms, where {normal:.1} ms is normal")

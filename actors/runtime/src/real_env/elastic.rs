@@ -27,13 +27,13 @@ struct Times {
 impl Times {
     /// Runs `job`, and measures it.
     fn of(job: Job) -> Self {
-        let (began, cpu_time, sleeps) = (SystemClock.now(), thread_cpu_time(), thread_sleeps());
+        let (began, cpu_time, before) = (SystemClock.now(), thread_cpu_time(), thread_switches());
         run(job);
-        let working = thread_cpu_time().saturating_sub(cpu_time);
-        // Otherwise the rest was spent waiting for a core, and more threads would make that worse.
-        let has_slept = thread_sleeps() > sleeps;
+        let (working, after) = (thread_cpu_time().saturating_sub(cpu_time), thread_switches());
+        let [sleeps, preemptions] = [0, 1].map(|kind| after[kind].wrapping_sub(before[kind]));
+        // Time spent waiting for a core must not count, because more threads would make that worse.
         let rest = SystemClock.now().since(began).saturating_sub(working);
-        Self { working, sleeping: if has_slept { rest } else { Duration::ZERO } }
+        Self { working, sleeping: rest / (sleeps + preemptions).max(1) * sleeps }
     }
 
     fn add(&mut self, job: Self) {
@@ -52,14 +52,14 @@ fn max_width(cores: usize) -> usize {
     (cores * PER_CORE).clamp(BOUNDS.0, BOUNDS.1).max(cores)
 }
 
-/// Returns how often the calling thread has given up its core.
+/// Returns how often the calling thread has given up its core, and how often it has lost it.
 #[allow(unsafe_code, reason = "rustix has no wrapper for getrusage")]
-fn thread_sleeps() -> libc::c_long {
+fn thread_switches() -> [u32; 2] {
     // SAFETY: all zeros are a valid `rusage`, and the call only writes to it.
     unsafe {
         let mut usage: libc::rusage = std::mem::zeroed();
         libc::getrusage(libc::RUSAGE_THREAD, &raw mut usage);
-        usage.ru_nvcsw
+        [usage.ru_nvcsw as u32, usage.ru_nivcsw as u32]
     }
 }
 

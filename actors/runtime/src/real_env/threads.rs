@@ -5,6 +5,7 @@
 //! threads can start.
 use crate::env::{Job, Priority, Worker};
 use parking_lot::Mutex;
+use rustix::process::{getpid, getpriority_process, setpriority_process};
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 use std::sync::{Arc, LazyLock};
 use std::thread::Builder;
@@ -111,7 +112,11 @@ pub async fn keep_blocking_thread() {
 fn set_priority(priority: Priority) {
     match priority {
         Priority::Normal => {}
-        Priority::Low => drop(rustix::process::nice(10)),
+        // Relative to the process, because a thread inherits the priority of the one that starts it.
+        Priority::Low => {
+            let usual = getpriority_process(Some(getpid())).unwrap_or(0);
+            let _ = setpriority_process(None, usual + 10);
+        }
         // SAFETY: all zeros are a valid `sched_param`, and the call only reads it.
         Priority::Idle => unsafe {
             libc::sched_setscheduler(0, libc::SCHED_IDLE, &std::mem::zeroed());

@@ -29,7 +29,7 @@ fn least_delay(symptom: Symptom) -> Duration {
         Symptom::Log | Symptom::Engine | Symptom::Compactions => 20,
         Symptom::Cpu | Symptom::Network | Symptom::Flapping => 50,
         // Followers read little, so a leader's reads often have nothing to be compared with.
-        Symptom::Reads => 100,
+        Symptom::Reads | Symptom::Memory => 100,
     })
 }
 

@@ -1,5 +1,6 @@
-//! Slows and then rejects the writes that a node has no memory for.
+//! What a Store does while its node is short of memory.
 use super::busy;
+use crate::changes::Findings;
 use crate::store::StoreHandle;
 use std::time::Duration;
 use troupe_runtime::observe::memory::Pressure;
@@ -10,6 +11,12 @@ use troupe_types::{Moment, RegionError, RegionId, SYSTEM_REGION};
 const DELAY: Duration = Duration::from_millis(50);
 
 impl StoreHandle {
+    /// Frees what the Store has cached for queries and watches.
+    pub fn clear_caches(&self) {
+        self.queries.clear_caches();
+        *self.scanned.lock() = Findings::default();
+    }
+
     /// Admits a write. Those without values always pass, so that transactions can finish and leases stay
     /// alive. So do PD's, because the whole cluster waits for them.
     pub(super) async fn admit_write(

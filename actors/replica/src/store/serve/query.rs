@@ -54,14 +54,23 @@ impl Pool {
 
 impl QueryPools {
     pub(crate) fn new(env: &Env, store: StoreId, threads: usize) -> Self {
-        let pool = |priority, name, coprocessor: &Arc<Coprocessor>| Pool {
+        let name = |pool| format!("s{store}-{pool}");
+        let pool = |worker, coprocessor: &Arc<Coprocessor>| Pool {
             coprocessor: coprocessor.clone(),
-            worker: env.spawner.disk_worker(priority, &format!("s{store}-{name}"), threads),
+            worker,
             turns: Arc::new(Semaphore::new(MAX_TASKS)),
         };
-        let with_modules = pool(Priority::Low, "wasm", &Arc::default());
-        let penalised = pool(Priority::Idle, "penalty", &with_modules.coprocessor);
-        Self { plain: pool(Priority::Low, "query", &Arc::default()), with_modules, penalised }
+        // The number of these threads bounds the memory of running modules.
+        let fixed = |priority, pool| env.spawner.worker_at(priority, &name(pool), threads);
+        let with_modules = pool(fixed(Priority::Low, "wasm"), &Arc::default());
+        let penalised = pool(fixed(Priority::Idle, "penalty"), &with_modules.coprocessor);
+        let plain = env.spawner.disk_worker(Priority::Low, &name("query"), threads);
+        Self { plain: pool(plain, &Arc::default()), with_modules, penalised }
+    }
+
+    pub(super) fn clear_caches(&self) {
+        self.plain.coprocessor.clear_caches();
+        self.with_modules.coprocessor.clear_caches();
     }
 }
 

@@ -51,3 +51,16 @@ fn every_job_runs_even_after_a_panic() {
     drop(done);
     assert_eq!(results.iter().count(), 1996);
 }
+
+/// Regression: threads that a low-priority thread had started were ten steps lower again.
+#[test]
+fn extra_threads_have_the_priority_of_the_usual_ones() {
+    let priority = || rustix::process::getpriority_process(None).unwrap();
+    let (done, results) = channel();
+    Threads::start("test", 1, Priority::Low).run(Box::new(move || {
+        done.send(priority()).unwrap();
+        let extra = Threads::start("test+", 1, Priority::Low);
+        extra.run(Box::new(move || done.send(priority()).unwrap()));
+    }));
+    assert_eq!(results.recv(), results.recv());
+}

@@ -53,6 +53,9 @@ fn describe(node: NodeId, store: StoreId, sickness: Option<Sickness>) -> Finding
         Some(Symptom::Flapping) => {
             (Kind::SickStore, "keeps going away", "Check the log and the network of")
         }
+        Some(Symptom::Memory) => {
+            (Kind::SickStore, "is short of memory", "Raise node.memory, or move replicas off")
+        }
         None => (Kind::SickStore, "is sick", "Read the log of"),
     };
     let cause = sickness.map(|it| format!(": {it}")).unwrap_or_default();

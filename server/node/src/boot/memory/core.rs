@@ -52,7 +52,7 @@ impl Budget {
 
     /// Returns how much all requests may hold, such that they cannot reach the limit before the next measurement.
     pub(super) const fn requests(self, usage: Usage) -> u64 {
-        let room = self.share(REFUSE_PERCENT) + usage.requests * REQUEST_FACTOR;
+        let room = self.share(REFUSE_PERCENT).saturating_add(usage.requests * REQUEST_FACTOR);
         room.saturating_sub(usage.total) / REQUEST_FACTOR
     }
 

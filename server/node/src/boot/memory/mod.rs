@@ -11,13 +11,13 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use troupe_actors::client::memory::MemoryLimit;
+use troupe_actors::replica::store::StoreHandle;
 use troupe_actors::runtime::cell::slot::MailboxSlot;
 use troupe_actors::runtime::cell::{ActorBehavior, Cx};
 use troupe_actors::runtime::env::{Env, Worker};
 use troupe_actors::runtime::observe::memory::Pressure;
 use troupe_actors::runtime::supervision::{ChildHandle, start_service};
 use troupe_config::{ByteSize, Config};
-use troupe_storage::engine::KvEngine;
 use troupe_terminal::resources;
 use troupe_types::Moment;
 
@@ -28,12 +28,14 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Starts the actor. The node must be the only one in its process.
 pub(super) fn start(node: &Node, config: &Config) -> ChildHandle {
-    let engines: Vec<_> = node.stores.iter().map(|store| store.engine.clone()).collect();
-    let caches = config.storage.block_cache.bytes().saturating_mul(engines.len() as u64);
+    let stores: Vec<_> = node.stores.iter().cloned().collect();
+    let caches = config.storage.block_cache.bytes().saturating_mul(stores.len() as u64);
+    // It is 0 if the configuration was loaded without a machine.
+    let limit = Some(config.node.memory.bytes()).filter(|it| *it > 0).unwrap_or(u64::MAX);
     let warden = Warden {
         env: node.env.clone(),
-        budget: Budget { limit: config.node.memory.bytes(), caches },
-        engines,
+        budget: Budget { limit, caches },
+        stores,
         requests: node.service.memory().clone(),
         worker: node.env.spawner.worker("memory", 1),
         next_release: Moment::default(),
@@ -54,7 +56,7 @@ fn used_bytes() -> u64 {
 struct Warden {
     env: Env,
     budget: Budget,
-    engines: Vec<Arc<dyn KvEngine>>,
+    stores: Vec<StoreHandle>,
     requests: Arc<MemoryLimit>,
     worker: Arc<dyn Worker>,
     next_release: Moment,
@@ -67,16 +69,19 @@ impl Warden {
         let (mut total, began) = (used_bytes(), self.env.now());
         let releases = self.budget.is_tight(total) && began >= self.next_release;
         if releases {
+            if self.budget.pressure(total) > Pressure::None {
+                self.stores.iter().for_each(StoreHandle::clear_caches);
+            }
             crate::profile::release_freed_memory();
             let pause = (self.env.now().since(began) * RELEASE_DUTY).max(MIN_RELEASE_PAUSE);
             (total, self.next_release) = (used_bytes(), began.after(pause));
         }
-        let caches = self.engines.iter().map(|engine| engine.cache_bytes()).sum();
+        let caches = self.stores.iter().map(|store| store.engine.cache_bytes()).sum();
         let usage = Usage { total, caches, requests: self.requests.bytes() };
         // What the caches have given up still counts until it is released, and must not be taken twice.
         if releases || !self.budget.is_tight(total) {
-            let each = self.budget.caches(usage) / self.engines.len().max(1) as u64;
-            self.engines.iter().for_each(|engine| engine.resize_cache(each));
+            let each = self.budget.caches(usage) / self.stores.len().max(1) as u64;
+            self.stores.iter().for_each(|store| store.engine.resize_cache(each));
         }
         self.requests.allow(self.budget.requests(usage));
         let pressure = self.budget.pressure(total);
