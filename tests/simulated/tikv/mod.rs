@@ -10,6 +10,7 @@ mod gc;
 mod gets;
 mod hostile;
 mod import;
+mod leader_groups;
 mod limits;
 mod listeners;
 mod pd;
