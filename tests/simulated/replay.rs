@@ -1,10 +1,11 @@
 //! Recordings of replicas replay to the same steps, and to the same panic.
-use crate::cluster::{SECOND, in_cluster, plan, sleep};
+use crate::cluster::{SECOND, change, in_cluster, plan, sleep};
 use troupe_repair::replay::report;
 use troupe_storage::mutants::{Mutant, plant};
 use troupe_tests::sim::node::Plan;
 use troupe_tests::sim::run::{RunOptions, run, try_run};
 use troupe_types::NodeId;
+use troupe_types::key::raw_key;
 
 /// Set `REPLAY_SEEDS` for a longer run after a change to the core's state.
 #[test]
@@ -43,7 +44,12 @@ fn a_failing_seed_replays_to_its_panic_until_the_bug_is_fixed() {
 fn only_a_sample_of_many_replicas_is_recorded() {
     let many = Plan { regions: 100, records: true, sleep_after: 600 * SECOND, ..plan(1) };
     in_cluster(many, |cluster| async move {
-        sleep(5 * SECOND).await;
-        assert_eq!(cluster.service(NodeId(1)).env().observer.tapes(), 64);
+        // A replica has no tape until it is used.
+        let node = NodeId(1);
+        let (service, options) = (cluster.service(node), cluster.options(node, 30 * SECOND));
+        let rows = (0..=u8::MAX).map(|first| (raw_key(0, &[first]), change(1))).collect();
+        assert!(service.raw_write(rows, &options).await.failed.is_empty());
+        sleep(SECOND).await;
+        assert_eq!(service.env().observer.tapes(), 64);
     });
 }
