@@ -28,7 +28,7 @@ SETTINGS = [
     "node.memory=1GiB",
     "raft.max-entry-bytes=32MiB",
     "schedule.snapshot-interval=10ms",
-    "schedule.snapshots-per-store=4",
+    "schedule.snapshots-per-store=64",
     "schedule.cooldown=10s",
 ]
 FAILURES = (OSError, AssertionError, http.client.HTTPException)
@@ -39,7 +39,7 @@ class Member(Node):
         super().__init__(troupe, folder, f"node-{number}")
         self.zone = ZONES[number % len(ZONES)]
         self.command = [troupe, "start", "--data", self.data, "--http", f"127.0.0.1:{self.port}", "--grpc", self.grpc]
-        self.command += [f'--set=node.labels={{zone="{self.zone}"}}', *(f"--set={it}" for it in SETTINGS), *arguments]
+        self.command += [f"--label=zone={self.zone}", *(f"--set={it}" for it in SETTINGS), *arguments]
 
     def metric(self, name: str, labels: str = "") -> float:
         """Returns the sum of the samples whose labels match."""
@@ -178,10 +178,12 @@ class Run:
             node.start()
 
     def shrink(self) -> None:
-        for store in self.stores():
-            if store["node"] > 3:
-                self.nodes[0].call("PATCH", f"/v1/stores/{store['id']}", {"state": "leaving"})
-        self.wait("shrinking to 3 nodes", lambda: len(self.stores()) == 3)
+        leaving = {it["id"] for it in self.stores() if it["node"] > 3}
+        for store in leaving:
+            self.nodes[0].call("PATCH", f"/v1/stores/{store}", {"state": "leaving"})
+        self.wait("shrinking to 3 nodes", lambda: leaving <= {it["id"] for it in self.stores() if it["regions"] == 0})
+        for store in leaving:
+            self.nodes[0].call("DELETE", f"/v1/stores/{store}")
         for node in self.nodes[3:]:
             node.kill()
         self.measure("3 again", self.nodes[:3])
