@@ -15,7 +15,7 @@
 //! | file | subject |
 //! |---|---|
 //! | `prewrite`, `judge` | phase one: checks each key, then writes all of them in one commit mode |
-//! | `formulas` | works out the values of a prewrite that adds or has conditions |
+//! | `formulas`, `prefetched` | works out the values of a prewrite that adds or has conditions |
 //! | `commit`, `rollback`, `resolve` | releasing locks |
 //! | `status`, `secondaries` | determining a transaction's outcome; heartbeats |
 //! | `pessimistic` | locks acquired before the prewrite |
@@ -46,6 +46,7 @@ mod ingest;
 mod judge;
 mod lock_first;
 mod pessimistic;
+mod prefetched;
 mod prewrite;
 mod resolve;
 mod rollback;
@@ -170,6 +171,7 @@ fn decide(
         TxnCommand::ResolveKeys { keys, start_ts, commit_ts } => {
             resolve::resolve_keys(keys, (*start_ts, *commit_ts), context, draft)
         }
+        TxnCommand::CommitKeys(commits) => resolve::commit_keys(commits, context, draft),
         TxnCommand::Ingest(piece) => ingest::as_changes(piece, context, draft),
         TxnCommand::PersistLocks { .. } => Ok(pessimistic::persist(context, draft)),
         TxnCommand::ResolveLocks { .. } => {

@@ -7,11 +7,13 @@
   growth   compares memory and restart time at 2 and 20 GB
   tails    measures an import and a restore of 2 GB beside other clients, and their p99
   order    imports the same 200 MB of CSV in several orders, and compares CPU time and memory
+  blobs    puts 2 GB of random 64 KiB values, overwrites twice as much at random, and counts the bytes written
 
-Sizes count keys and values. Half of each value is random, so the files take a little over half as much.
+Sizes count keys and values. Except in `blobs`, half of each value is random, so the files take a little over half as much.
 """
 import argparse
 import base64
+import concurrent.futures
 import contextlib
 import http.client
 import itertools
@@ -361,6 +363,40 @@ def order(options: argparse.Namespace, folder: pathlib.Path, rows: Rows) -> bool
     return goal(f"The worst order takes {ratio:.2f} times the CPU time of a sorted file; the goal is at most 2", ratio <= 2)
 
 
+def blobs(options: argparse.Namespace, folder: pathlib.Path, rows: Rows) -> bool:
+    clients, count, size = 4, rows.count, rows.value_bytes
+
+    def value(version: int) -> bytes:
+        return random.Random(version).randbytes(size)
+
+    def write(client: int) -> dict[int, int]:
+        """Returns the last version of each of the client's keys."""
+        own, dice, versions = list(range(client, count, clients)), random.Random(client), {}
+        dice.shuffle(own)
+        for key in while_there_is_room(folder, own + dice.choices(own, k=2 * len(own))):
+            versions[key] = dice.getrandbits(63)
+            node.call("PUT", f"/v1/raw/keys/row-{key:08}", value(versions[key]))
+        return versions
+
+    with cluster(options.troupe, folder, 1) as node, concurrent.futures.ThreadPoolExecutor(clients) as pool:
+        written, cpu, began = process(node, "io")["wchar"], node.usage()[0], time.monotonic()
+        versions = {key: version for part in pool.map(write, range(clients)) for key, version in part.items()}
+        seconds = time.monotonic() - began
+        settle(node)
+        assert happens(lambda: not engine(node).get("blob_garbage_bytes_waiting"), 600), "the garbage stays"
+        ratio, cpu = (process(node, "io")["wchar"] - written) / (3 * count * size), node.usage()[0] - cpu
+        stored = sum(engine(node).get(name, 0) for name in ("live_sst_bytes", "blob_file_bytes")) / (count * size)
+        head("seconds", "CPU µs for each put", "bytes written for each byte put", "bytes stored for each live byte")
+        row(f"{seconds:.0f}", round(cpu * 1e6 / (3 * count)), f"{ratio:.2f}", f"{stored:.2f}")
+        node.kill()
+        node.start()
+        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", node.port)) as connection:
+            for key, version in versions.items():
+                connection.request("GET", f"/v1/raw/keys/row-{key:08}?raw")
+                assert connection.getresponse().read() == value(version), f"key {key} has a wrong value"
+    return goal(f"The node wrote {ratio:.2f} times what was put; the goal is at most 2.5", ratio <= 2.5)
+
+
 # The function, GB and bytes per value. Short values live in the commit records, which is collection's worst case.
 PARTS = {
     "restore": (restore, 1, 1000),
@@ -369,6 +405,7 @@ PARTS = {
     "growth": (growth, 20, 1000),
     "tails": (tails, 2, 1000),
     "order": (order, 0.2, 80),
+    "blobs": (blobs, 2, 65536),
 }
 
 

@@ -27,9 +27,11 @@ REQUESTS_PER_SECOND = 100
 SETTINGS = [
     "node.memory=1GiB",
     "raft.max-entry-bytes=32MiB",
-    "schedule.snapshot-interval=10ms",
+    "schedule.snapshot-interval=0s",
     "schedule.snapshots-per-store=64",
     "schedule.cooldown=10s",
+    "snapshot.concurrent-send=128",
+    "snapshot.concurrent-receive=64",
 ]
 FAILURES = (OSError, AssertionError, http.client.HTTPException)
 

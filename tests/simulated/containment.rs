@@ -117,6 +117,12 @@ impl Cluster {
         records.map(|record| (record.name, record.verdict)).collect()
     }
 
+    /// Lets the replica handle the messages that wait for its next input, so that no fault hits them.
+    async fn take_deferred(&self, node: NodeId, region: RegionId) {
+        tokio::time::sleep(SECOND / 20).await;
+        self.serve(node, region, RegionBody::Status).await.expect("the replica runs");
+    }
+
     async fn serve(&self, node: NodeId, region: RegionId, body: RegionBody) -> RegionResult {
         let (stores, epoch, deadline) = self
             .world
@@ -465,6 +471,7 @@ fn a_write_in_a_crashed_replica_has_an_unknown_outcome() {
         let region = cluster.region_of(VICTIM).await;
         for point in [FaultPoint::PeerStep, FaultPoint::PeerFlush] {
             let leader = cluster.wait_for_leader(region).await;
+            cluster.take_deferred(leader, region).await;
             cluster.planted[&leader].plan(point, region, 1);
             let answer = cluster.serve(leader, region, Cluster::write(World::key(VICTIM))).await;
             let why = UnknownReason::ActorCrashed;
@@ -480,6 +487,7 @@ fn a_write_that_a_replica_never_read_had_no_effect() {
     in_cluster(14, |cluster| async move {
         let region = cluster.region_of(VICTIM).await;
         let leader = cluster.wait_for_leader(region).await;
+        cluster.take_deferred(leader, region).await;
         cluster.planted[&leader].plan(FaultPoint::PeerStep, region, 1);
         let write = || cluster.serve(leader, region, Cluster::write(World::key(VICTIM)));
         let (read, queued) = tokio::join!(write(), write());

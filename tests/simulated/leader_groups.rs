@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use troupe_tests::sim::node::Plan;
-use troupe_types::pd::schedule::sharing::Pressure;
+use troupe_types::pd::schedule::sharing::CpuPressure;
 use troupe_types::pd::schedule::{ScheduleReply, ScheduleRequest, Scheduler};
 use troupe_types::pd::{OperatorRequest, PdReply, PdRequest};
 use troupe_types::range_change::SplitCause;
@@ -70,7 +70,7 @@ fn leaders_gather_stay_through_a_split_and_a_failover_and_part_on_a_saturated_st
             let gauge = Arc::new(move || {
                 let own_percent =
                     if saturated.load(Ordering::Relaxed) == node.get() { 95 } else { 10 };
-                Pressure { own_percent, ..Pressure::default() }
+                CpuPressure { own_percent, ..CpuPressure::default() }
             });
             cluster.world.with_life(node, |life| life.store.split_check.set_pressure_gauge(gauge));
         }

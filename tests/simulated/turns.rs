@@ -176,6 +176,7 @@ impl Cluster {
 
 /// Runs `test` on a cluster in which [`NEAR`] leads all Regions.
 fn with_counter<F: Future<Output = ()>>(seed: u64, test: impl FnOnce(Rc<Cluster>) -> F) {
+    let seed = std::env::var("XSEED").map_or(seed, |it| it.parse().unwrap());
     let plan = Plan { gc_life_time: 600 * SECOND, records: false, ..plan(seed) };
     in_cluster(plan, |cluster| async move {
         let allows = |node| cluster.service(node).cluster_version().allows(Feature::Turns);
@@ -384,6 +385,12 @@ fn a_trace_shows_the_wait_and_the_leader_names_the_key() {
                 service.txn_once(request(work, ""), &options).await.unwrap();
                 let trace = service.trace(id, options.deadline).await.unwrap();
                 let delay = longest_delay(&trace, &critical_path(&trace)).unwrap();
+                for it in &trace.spans {
+                    eprintln!(
+                        "XX {work:?} {} {} {} {} {}",
+                        it.name, it.about, it.sent_us, it.began_us, it.done_us
+                    );
+                }
                 assert_eq!((delay.activity, &delay.place[..]), (Activity::Queue, "store-1/locks"));
                 assert!(delay.us > trace.spans[0].done_us / 2, "{work:?}: {delay:?}");
                 assert!(trace.spans.iter().any(|it| it.about.starts_with("held by transaction ")));

@@ -8,6 +8,8 @@ use crate::key::Key;
 use crate::region::{Region, RegionEpoch};
 use serde::{Deserialize, Serialize};
 
+pub mod growth;
+
 /// Maximum number of children that one split creates.
 pub const MAX_SPLIT_KEYS: usize = 64;
 

@@ -66,6 +66,10 @@ pub enum Feature {
     Fences,
     /// Changes come with the start of their transaction, and etcd's store may exceed 4 MiB.
     ChangeCapture,
+    /// One command commits the keys of several transactions.
+    JointCommits,
+    /// A Store keeps large values in blob files.
+    BlobFiles,
 }
 
 impl Feature {
@@ -78,7 +82,9 @@ impl Feature {
             Self::NodeHistory => ClusterVersion(3),
             Self::Formulas | Self::SlowQueries | Self::TxnCalls => ClusterVersion(3),
             Self::UniqueIndexes | Self::Problems | Self::Patches => ClusterVersion(3),
-            Self::Fences | Self::ChangeCapture => ClusterVersion(4),
+            Self::Fences | Self::ChangeCapture | Self::JointCommits | Self::BlobFiles => {
+                ClusterVersion(4)
+            }
             Self::TxnUsers | Self::DropTimes | Self::Donors | Self::LeaderGroups => {
                 ClusterVersion(4)
             }

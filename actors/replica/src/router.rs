@@ -282,7 +282,7 @@ impl Router {
     pub fn complete(&self, region: RegionId, generation: Generation, message: PeerMessage) {
         let is_requester =
             |peer: &PeerHandle| peer.generation == generation || planted!(FenceForgotten);
-        if let Some(peer) = self.get(region).filter(is_requester) {
+        if let Some(peer) = self.peers.get(&region).filter(|peer| is_requester(peer)) {
             let _ = peer.mailbox.tell(message);
         }
     }

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
 use tonic::Status;
 use troupe_types::pd::{RegionRoute, StoreState};
+use troupe_types::range_change::growth;
 use troupe_types::{Peer, PeerRole, RegionId, StoreId};
 
 /// PD does not list the rules that homes stand for.
@@ -83,7 +84,10 @@ pub(super) async fn check(call: &Call, name: &str) -> Report {
         }
         "oversized-region" => {
             let limits = settings::current(call).await?.regions;
-            let (bytes, keys) = (limits.split_size.bytes(), limits.split_keys);
+            let (bytes, stores) = (limits.split_size.bytes(), members::cluster(call).await?.stores);
+            let factor =
+                growth::factor(bytes, growth::allowed_bytes(stores.iter().map(|it| &it.stats)));
+            let (bytes, keys) = (bytes * factor, limits.split_keys.saturating_mul(factor));
             all(call, &|it| it.approximate_bytes > bytes || it.approximate_keys > keys).await
         }
         _ => Err(invalid(format!(

@@ -259,6 +259,12 @@ pub(crate) fn remove_range_also_persists_its_extra_changes(engine: &dyn KvEngine
         assert_eq!(engine.get_persisted(Cf::Default, b"b").unwrap(), None);
     }
     assert_eq!(scan(&*before, Cf::Default, &range("", ""), false).len(), 4);
+    drop(before);
+    buffered(engine, vec![put(Cf::Default, "c", "2")]);
+    let removal = |start, end| (range(start, end), vec![put(Cf::Raft, start, "gone")]);
+    engine.remove_ranges(vec![removal("a", "b"), removal("d", "e")]).unwrap();
+    assert_eq!(keys(&scan(&*engine.snapshot(), Cf::Default, &range("", ""), false)), ["c"]);
+    assert!([b"a", b"d"].iter().all(|key| engine.get_persisted(Cf::Raft, *key).unwrap().is_some()));
 }
 
 pub(crate) fn a_corrupt_file_is_detected(engine: &dyn KvEngine, dir: &Path) {

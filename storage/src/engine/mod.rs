@@ -42,6 +42,8 @@ pub(crate) mod counting;
 /// The [statistic](KvEngine::health) that counts the dropped ranges which [`KvEngine::collect_garbage`]
 /// has yet to free.
 pub const DROPPED_RANGES: &str = "dropped_ranges_waiting";
+/// The statistic for the garbage in blob files, while there is enough of it for that call to remove some.
+pub const BLOB_GARBAGE: &str = "blob_garbage_bytes_waiting";
 
 /// A column family.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -411,6 +413,12 @@ pub trait KvEngine: Send + Sync + 'static {
     fn remove_range(&self, range: &KeyRange, mut changes: Vec<Modify>) -> Result<(), StorageError> {
         changes.extend(Cf::DATA.map(|cf| Modify::DeleteRange(cf, cf.rows(range))));
         self.write(WriteBatch { changes }, Durability::Synced)
+    }
+
+    /// Like [`KvEngine::remove_range`] for each of `removals`, whose ranges must not overlap. That may be
+    /// much faster, and fails in the same ways.
+    fn remove_ranges(&self, removals: Vec<(KeyRange, Vec<Modify>)>) -> Result<(), StorageError> {
+        removals.into_iter().try_for_each(|(range, changes)| self.remove_range(&range, changes))
     }
 
     /// Declares versions that no read at or above `safe_point` can see to be garbage (see

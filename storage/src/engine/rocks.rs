@@ -28,6 +28,7 @@ use super::{
 use crate::encryption::Encryption;
 use crate::error::StorageError;
 use crate::failure::StorageCall;
+use blobs::{Blobs, Urgency};
 use bytes::Bytes;
 use collect::Garbage;
 use parking_lot::Mutex;
@@ -42,6 +43,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use troupe_types::{KeyRange, Timestamp};
 
+mod blobs;
 mod collect;
 mod cursor;
 mod debt;
@@ -75,6 +77,7 @@ pub struct RocksEngine {
     cache: Cache,
     encryption: Encryption,
     garbage: Arc<Garbage>,
+    blobs: Blobs,
     dead: Arc<DeadSpans>,
     /// Number of background errors that RocksDB has recovered from.
     survived_errors: AtomicU64,
@@ -129,6 +132,7 @@ impl RocksEngine {
             cache,
             encryption: encryption.clone(),
             garbage,
+            blobs: Blobs::default(),
             dead: Arc::default(),
             survived_errors: AtomicU64::new(0),
             stalls_lifted: Mutex::default(),
@@ -137,6 +141,7 @@ impl RocksEngine {
             listings: AtomicU64::new(0),
         };
         engine.remove_leftovers()?;
+        engine.find_blob_files()?;
         engine.adapt_stalls()?;
         Ok(engine)
     }
@@ -160,6 +165,7 @@ impl RocksEngine {
         batch.sort();
         retry_while_disk_full(|| self.write_once(&batch))?;
         self.garbage.written(&batch);
+        self.blobs.written(&batch);
         Ok(())
     }
 
@@ -185,17 +191,6 @@ impl RocksEngine {
         if !range.is_empty() {
             to.delete_range_cf(self.cf(cf), range.start.as_ref(), end_of(range));
         }
-    }
-
-    /// Atomically deletes `range` and applies `changes`. Does not wait for free space.
-    fn delete_ranges(
-        &self,
-        cfs: &[Cf],
-        range: &KeyRange,
-        mut changes: Vec<Modify>,
-    ) -> Result<(), StorageError> {
-        changes.extend(cfs.iter().map(|cf| Modify::DeleteRange(*cf, cf.rows(range))));
-        self.write_once(&WriteBatch { changes })
     }
 
     fn flush(&self) -> Result<(), StorageError> {
@@ -226,6 +221,11 @@ impl RocksEngine {
             return 0;
         }
         self.db.get_approximate_sizes_cf(self.cf(cf), &[Range::new(start, end)]).iter().sum()
+    }
+
+    /// Estimates the size of a data range in table files, without the values that are in blob files.
+    fn table_bytes(&self, range: &KeyRange) -> u64 {
+        Cf::DATA.into_iter().map(|cf| self.file_bytes(cf, &range.start, end_of(range))).sum()
     }
 
     /// Lists all table files. This holds RocksDB's mutex, which every read needs, so do it rarely.
@@ -394,10 +394,15 @@ impl KvEngine for RocksEngine {
     }
 
     fn remove_range(&self, range: &KeyRange, changes: Vec<Modify>) -> Result<(), StorageError> {
+        self.remove_ranges(vec![(range.clone(), changes)])
+    }
+
+    fn remove_ranges(&self, removals: Vec<(KeyRange, Vec<Modify>)>) -> Result<(), StorageError> {
         let _call = StorageCall::enter();
+        let (ranges, changes): (Vec<_>, Vec<_>) = removals.into_iter().unzip();
         // Dropping files may uncover rows for a moment.
-        let _writing = self.dead.replace(range);
-        files::remove(self, range, changes)
+        let _writing: Vec<_> = ranges.iter().map(|range| self.dead.replace(range)).collect();
+        files::remove(self, &ranges, changes.concat())
     }
 
     fn set_gc_safe_point(&self, safe_point: Timestamp) {
@@ -409,11 +414,15 @@ impl KvEngine for RocksEngine {
         // Releasing a snapshot can start a compaction, which must not happen unless it fits.
         self.adapt_stalls()?;
         self.free_dropped()?;
-        self.collect()
+        let collected = self.collect()?;
+        Ok(Collected {
+            has_more: self.collect_blobs(Urgency::Usual)? || collected.has_more,
+            ..collected
+        })
     }
 
     fn approximate_bytes(&self, range: &KeyRange) -> u64 {
-        Cf::DATA.into_iter().map(|cf| self.file_bytes(cf, &range.start, end_of(range))).sum()
+        self.table_bytes(range) + self.likely_blob_bytes(&range.start, end_of(range))
     }
 
     fn survey(&self, range: &KeyRange) -> Result<Survey, StorageError> {
@@ -422,7 +431,7 @@ impl KvEngine for RocksEngine {
     }
 
     fn survey_roughly(&self, range: &KeyRange) -> Result<Survey, StorageError> {
-        if self.approximate_bytes(&range.data_range()) < survey::MIN_ROUGH_BYTES {
+        if self.table_bytes(&range.data_range()) < survey::MIN_ROUGH_BYTES {
             return self.survey(range);
         }
         let snapshot = self.owned_snapshot();
@@ -437,7 +446,7 @@ impl KvEngine for RocksEngine {
     fn reclaim_space(&self) -> Result<bool, StorageError> {
         let _call = StorageCall::enter();
         let has_queued = self.garbage.queue_all();
-        Ok(self.reclaim()? || has_queued)
+        Ok(self.reclaim()? | self.collect_blobs(Urgency::LowOnSpace)? | has_queued)
     }
 
     fn encryption(&self) -> Encryption {
@@ -461,6 +470,7 @@ impl KvEngine for RocksEngine {
         if errors > self.survived_errors.load(Ordering::Relaxed) {
             self.check_writable(errors)?;
         }
+        let (blob_file_bytes, blob_garbage_bytes) = self.blob_file_bytes()?;
         Ok(vec![
             ("background_errors", errors),
             ("debt_percent", self.debt()?),
@@ -477,6 +487,9 @@ impl KvEngine for RocksEngine {
             ),
             ("memtable_bytes", self.property_sum(properties::SIZE_ALL_MEM_TABLES)?),
             ("live_sst_bytes", self.property_sum(properties::LIVE_SST_FILES_SIZE)?),
+            ("blob_file_bytes", blob_file_bytes),
+            ("blob_garbage_bytes", blob_garbage_bytes),
+            (super::BLOB_GARBAGE, self.excess_blob_garbage(Urgency::Usual)?),
             ("block_cache_bytes", self.property(properties::BLOCK_CACHE_USAGE)?),
             ("snapshots", self.property(properties::NUM_SNAPSHOTS)?),
             ("file_listings", self.listings.load(Ordering::Relaxed)),

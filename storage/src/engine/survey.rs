@@ -142,6 +142,15 @@ impl Tally {
     }
 
     fn count(&mut self, row: &[u8], value: &[u8]) {
+        self.count_row(row, value.len(), (self.cf == Cf::Write).then_some(value));
+    }
+
+    /// Counts a row of [`Cf::Default`] whose value has `size` bytes.
+    pub(super) fn count_value(&mut self, row: &[u8], size: usize) {
+        self.count_row(row, size, None);
+    }
+
+    fn count_row(&mut self, row: &[u8], size: usize, record: Option<&[u8]>) {
         let key = if self.is_txn { keys::split(row).map_or(row, |(key, _)| key) } else { row };
         if key != self.key {
             key.clone_into(&mut self.key);
@@ -154,14 +163,13 @@ impl Tally {
                 self.pieces.push((Bytes::copy_from_slice(key), RangeSize::default()));
             }
         }
-        let is_record = self.cf == Cf::Write;
-        let is_key = if is_record { self.is_newest_put(value) } else { !self.is_txn };
-        let bytes = (row.len() + value.len()) as u64;
+        let is_key = record.map_or(!self.is_txn, |record| self.is_newest_put(record));
+        let bytes = (row.len() + size) as u64;
         self.add(RangeSize {
             bytes,
             deleted_bytes: if self.newest == Some(WriteKind::Delete) { bytes } else { 0 },
             keys: is_key.into(),
-            old_versions: (is_record && !is_key).into(),
+            old_versions: (record.is_some() && !is_key).into(),
         });
     }
 

@@ -5,6 +5,7 @@
 //! delivery skips the transaction's own lock, and its commit record is above the snapshot.
 use super::TxnContext;
 use super::draft::{Decision, Draft};
+use super::prefetched::Prefetched;
 use super::prewrite;
 use crate::mvcc::view;
 use troupe_types::Timestamp;
@@ -17,6 +18,9 @@ pub(super) fn prewrite(
     context: &TxnContext<'_>,
     draft: &mut Draft,
 ) -> Decision {
+    let formulas = request.mutations.iter().filter(|it| matches!(it.op, MutationOp::Formula(_)));
+    let rows = Prefetched::new(context.snapshot, formulas.map(|it| &it.key), request.start_ts)?;
+    let context = &TxnContext { snapshot: &rows, ..*context };
     let view = ReadView { bypass: vec![request.start_ts], ..ReadView::at(request.start_ts) };
     let refuse = |reply| prewrite::unless_finished(request, context, Ok(reply));
     let (mut plain, mut sums) = (request.clone(), Vec::new());

@@ -15,6 +15,7 @@ use troupe_types::txn::{
 mod collect;
 mod flush;
 mod formulas;
+mod joint;
 mod lock_first;
 mod model;
 mod repeated;

@@ -9,7 +9,7 @@ use troupe_actors::runtime::env::{Rng, Rngs};
 use troupe_actors::runtime::real_env::SeededRngs;
 use troupe_types::StoreId;
 use troupe_types::pd::schedule::ScheduleRequest;
-use troupe_types::pd::schedule::sharing::{MAX_SAMPLES, Pressure, SharingReport};
+use troupe_types::pd::schedule::sharing::{CpuPressure, MAX_SAMPLES, SharingReport};
 
 /// Percent of a core for one prewrite a second.
 const LEADER_COST: f64 = 0.01;
@@ -153,7 +153,7 @@ impl Clients {
         let mut noisy = |percent: f64| {
             (percent * pace * self.rng.between(92, 109) as f64 / 100.0).min(100.0) as u8
         };
-        let pressure = Pressure {
+        let pressure = CpuPressure {
             own_percent: noisy(work.percent),
             machine_percent: noisy(machine),
             machine: if self.shared_cores.is_some() { 1 } else { store.get() },

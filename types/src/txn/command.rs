@@ -119,6 +119,18 @@ pub enum TxnCommand {
     /// Waits for a turn on busy keys. Returns [`TxnReply::Turn`], or fails with the lock that is in the
     /// way. Needs [`crate::version::Feature::Turns`].
     Turn(TurnRequest),
+    /// Commits keys of several transactions that have committed, and skips those that cannot be or do
+    /// not ascend. Returns [`TxnReply::Done`]. Needs [`crate::version::Feature::JointCommits`].
+    CommitKeys(Vec<KeyCommit>),
+}
+
+/// A key that a committed transaction may still have locked.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyCommit {
+    /// Must lie inside the Region.
+    pub key: Key,
+    pub start_ts: Timestamp,
+    pub commit_ts: Timestamp,
 }
 
 /// Phase one of a commit, for the keys of one Region.

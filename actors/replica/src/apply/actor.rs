@@ -2,8 +2,8 @@
 use super::ApplyMessage;
 use super::core::{ApplyCore, Input, Output};
 use super::executor::{Executor, RegionOutcome, Task};
-use super::install::{InstallError, Installation, install, replace};
-use super::removal::remove;
+use super::install::{InstallError, Installation};
+use super::installer::Chore;
 use super::shards::Common;
 use super::traces::RoundTraces;
 use crate::region_peer::core::CommittedEntry;
@@ -19,7 +19,6 @@ use troupe_runtime::env::{Worker, essential, spread};
 use troupe_runtime::shard::Shard;
 use troupe_runtime::trace::{self, OpenSpan, SpanKind};
 use troupe_storage::engine::KvEngine;
-use troupe_storage::{StorageError, failure};
 use troupe_types::{Generation, LogIndex, PeerId, RegionId};
 
 /// Delay before retrying a job that failed because the disk was full.
@@ -37,17 +36,17 @@ enum Job {
 
 /// A queued or running removal.
 pub struct Removal {
-    region: RegionId,
-    peer: PeerId,
+    pub(super) region: RegionId,
+    pub(super) peer: PeerId,
     reply: ReplyTo<()>,
 }
 
 /// A queued or running installation. Protects its directory from cleanup.
 pub struct Install {
     generation: Generation,
-    installation: Box<Installation>,
+    pub(super) installation: Box<Installation>,
     /// Whether the files have been verified against the manifest.
-    is_checked: bool,
+    pub(super) is_checked: bool,
     _hold: Hold,
 }
 
@@ -150,28 +149,11 @@ impl Apply {
     }
 
     fn install(&self, job: Install) {
-        let (engine, executor, me) =
-            (self.common.engine.clone(), self.common.executor.clone(), self.me.clone());
-        self.common.installer.run(essential("the installation of a snapshot", move || {
-            let run = if job.is_checked { replace } else { install };
-            let result = run(engine.as_ref(), &executor, &job.installation);
-            let sent = me.tell(ApplyMessage::InstallEnded { job, result });
-            assert!(sent.is_ok(), "Apply outlives its threads' work");
-        }));
+        self.common.queue_chore(Chore::Install(job), self.me.clone());
     }
 
     fn remove(&self, job: Removal) {
-        let (engine, executor, me) =
-            (self.common.engine.clone(), self.common.executor.clone(), self.me.clone());
-        self.common.installer.run(essential("the removal of a replica", move || {
-            let is_done = match remove(engine.as_ref(), &executor, job.region, job.peer) {
-                Ok(()) => true,
-                Err(StorageError::DiskFull) => false,
-                Err(error) => failure::fatal(&error),
-            };
-            let sent = me.tell(ApplyMessage::RemovalEnded { job, is_done });
-            assert!(sent.is_ok(), "Apply outlives its threads' work");
-        }));
+        self.common.queue_chore(Chore::Remove(job), self.me.clone());
     }
 
     fn wait_for_space(&mut self, job: Job, cx: &mut Cx<'_, Self>) {
@@ -267,7 +249,7 @@ impl Apply {
 
 impl ActorBehavior for Apply {
     const KIND: &'static str = "apply";
-    const IS_SHARED: bool = true;
+    const GATHERS: bool = true;
     type Message = ApplyMessage;
 
     fn on(&mut self, message: ApplyMessage, cx: &mut Cx<'_, Self>) {

@@ -45,7 +45,7 @@ pub struct Installation {
 }
 
 /// Why a snapshot was not installed.
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Debug, thiserror::Error)]
 pub enum InstallError {
     /// The failure is permanent.
     #[error("the snapshot cannot be used: {0}")]
@@ -61,17 +61,7 @@ pub fn install(
     executor: &SharedExecutor,
     task: &Installation,
 ) -> Result<(), InstallError> {
-    let files = task.files();
-    let is_promised = task.is_promised(engine);
-    if !planted!(FilesUnchecked)
-        && let Err(why) = check(engine, &files, &task.folder, is_promised)
-    {
-        if !is_promised {
-            folders::remove(&task.folder);
-        }
-        return Err(InstallError::Unusable(why));
-    }
-    replace(engine, executor, task)
+    install_all(engine, executor, &[(task, false)]).remove(0)
 }
 
 /// Runs steps 2 to 5 on files that this process has already verified. Used to resume an
@@ -81,20 +71,98 @@ pub fn replace(
     executor: &SharedExecutor,
     task: &Installation,
 ) -> Result<(), InstallError> {
+    install_all(engine, executor, &[(task, true)]).remove(0)
+}
+
+/// Installs snapshots of different Regions, with the same effect as one after another. They share the
+/// syncs of steps 2 and 4. The flags tell whose files have been verified.
+pub(super) fn install_all(
+    engine: &dyn KvEngine,
+    executor: &SharedExecutor,
+    tasks: &[(&Installation, bool)],
+) -> Vec<Result<(), InstallError>> {
+    let (mut results, mut claims) = (Vec::new(), Vec::new());
+    for &(task, is_checked) in tasks {
+        // Its claim could displace a replica whose files have yet to be ingested.
+        let range = &task.manifest.region.range;
+        let overlaps =
+            |(_, keys): &Claim<'_>| keys.as_ref().is_ok_and(|it| it.intersect(range).is_some());
+        if claims.iter().any(overlaps) {
+            results.extend(complete(engine, executor, std::mem::take(&mut claims)));
+        }
+        claims.push((task, claim(engine, executor, task, is_checked)));
+    }
+    results.extend(complete(engine, executor, claims));
+    results
+}
+
+/// An installation, and its keys unless it has failed.
+type Claim<'a> = (&'a Installation, Result<KeyRange, InstallError>);
+
+/// Steps 1 and 2, without the sync.
+fn claim(
+    engine: &dyn KvEngine,
+    executor: &SharedExecutor,
+    task: &Installation,
+    is_checked: bool,
+) -> Result<KeyRange, InstallError> {
+    if !is_checked && !planted!(FilesUnchecked) {
+        let is_promised = task.is_promised(engine);
+        if let Err(why) = check(engine, &task.files(), &task.folder, is_promised) {
+            if !is_promised {
+                folders::remove(&task.folder);
+            }
+            return Err(InstallError::Unusable(why));
+        }
+    }
     let claimed = executor.lock_unless_full(engine)?.begin_install(task);
     if matches!(claimed, Err(InstallError::Unusable(_))) {
         folders::remove(&task.folder);
     }
-    let keys = claimed?;
-    engine.make_durable()?;
+    claimed
+}
+
+/// Runs the remaining steps.
+fn complete(
+    engine: &dyn KvEngine,
+    executor: &SharedExecutor,
+    mut claims: Vec<Claim<'_>>,
+) -> Vec<Result<(), InstallError>> {
+    sync(engine, &mut claims);
+    for (task, claimed) in &mut claims {
+        if let Ok(keys) = claimed
+            && let Err(error) = replace_rows(engine, executor, task, keys)
+        {
+            *claimed = Err(error);
+        }
+    }
+    sync(engine, &mut claims);
+    claims.into_iter().map(|(task, keys)| keys.map(|_| folders::remove(&task.folder))).collect()
+}
+
+/// Steps 3 and 4, without the sync.
+fn replace_rows(
+    engine: &dyn KvEngine,
+    executor: &SharedExecutor,
+    task: &Installation,
+    keys: &KeyRange,
+) -> Result<(), InstallError> {
     let (region, index) = (task.region(), task.manifest.index);
     // `make crash` watches for this log line.
     tracing::info!(%region, %index, "replacing the old data with a snapshot");
     engine.replace_range(&keys.data_range(), &task.files())?;
-    executor.lock_unless_full(engine)?.finish_install(task)?;
-    engine.make_durable()?;
-    folders::remove(&task.folder);
-    Ok(())
+    executor.lock_unless_full(engine)?.finish_install(task)
+}
+
+/// Makes the last step of the installations that are under way durable, or fails them all.
+fn sync(engine: &dyn KvEngine, claims: &mut [Claim<'_>]) {
+    if claims.iter().any(|(_, keys)| keys.is_ok())
+        && let Err(error) = engine.make_durable().map_err(InstallError::from)
+    {
+        for (_, keys) in claims.iter_mut().filter(|(_, keys)| keys.is_ok()) {
+            *keys = Err(error.clone());
+        }
+    }
 }
 
 /// Step 1. The files are linked into the engine, not copied, so only a reserve must be free.

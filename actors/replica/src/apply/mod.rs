@@ -6,7 +6,7 @@
 //!     │                                            │ replies directly to the writers
 //!     ├── EntriesApplied ◄─────── Apply ◄─ RoundDone
 //!     │
-//! RegionPeer ─ InstallSnapshot ─► Apply ─ one by one ─► installer thread
+//! RegionPeer ─ InstallSnapshot ─► Apply ─ in order ───► installer thread
 //!     ▲                                                    │ takes minutes; other Regions continue
 //!     └── SnapshotInstalled ◄──── Apply ◄─ InstallEnded
 //! ```
@@ -17,7 +17,7 @@
 //!
 //! [`core`] decides which tasks share a round and which wait for a job of their Region.
 //! [`executor`] applies entries, including splits and merges,
-//! [`install`] installs snapshots and [`removal`] removes data.
+//! [`install`] installs snapshots and [`removal`] removes data, in batches that `installer.rs` forms.
 //! Applying an entry is pure (`troupe_storage::apply`), so a panic there is deterministic and would
 //! hit every replica. It therefore halts only the affected Region (see [`executor`]).
 //!
@@ -27,6 +27,7 @@ pub mod core;
 pub mod executor;
 pub(crate) mod expiry;
 pub mod install;
+mod installer;
 mod messages;
 pub mod removal;
 pub(crate) mod shards;

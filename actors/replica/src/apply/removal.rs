@@ -18,11 +18,36 @@ pub fn remove(
     region: RegionId,
     peer: PeerId,
 ) -> Result<(), StorageError> {
+    remove_all(engine, executor, &[(region, peer)])
+}
+
+/// Like [`remove`], for replicas of different Regions, which share the sync.
+pub(super) fn remove_all(
+    engine: &dyn KvEngine,
+    executor: &SharedExecutor,
+    replicas: &[(RegionId, PeerId)],
+) -> Result<(), StorageError> {
+    if replicas.is_empty() {
+        return Ok(());
+    }
     let mut executor = executor.lock_unless_full(engine)?;
-    let (held, ranges) = (executor.begin_removal(region, peer), executor.ranges().clone());
+    let (mut regions, mut keys, mut tombstones) = (Vec::new(), Vec::new(), Vec::new());
+    for &(region, peer) in replicas {
+        if let Some((held, tombstone)) = executor.begin_removal(region, peer) {
+            regions.push(region);
+            keys.push(held.data_range());
+            tombstones.push(tombstone);
+        }
+    }
+    let ranges = executor.ranges().clone();
     drop(executor);
-    let Some((keys, tombstone)) = held else { return engine.make_durable() };
-    engine.remove_range(&keys.data_range(), tombstone)?;
-    ranges.lock().remove(region);
+    // The removal of the others makes the tombstones of replicas without data durable too.
+    if regions.is_empty() {
+        return engine.make_durable();
+    }
+    engine.remove_ranges(keys.into_iter().zip(tombstones).collect())?;
+    for region in regions {
+        ranges.lock().remove(region);
+    }
     Ok(())
 }

@@ -22,6 +22,7 @@ pub(super) struct Common {
     pub(super) engine: Arc<dyn KvEngine>,
     pub(super) thread: Arc<dyn Worker>,
     pub(super) installer: Arc<dyn Worker>,
+    pub(super) chores: super::installer::Queue,
     /// The threads for entries with files. They start with the first.
     pub(super) bulk: OnceLock<Arc<dyn Worker>>,
     pub(super) store_id: StoreId,
@@ -42,6 +43,7 @@ impl Common {
             engine: parts.engine,
             thread: parts.thread,
             installer: parts.installer,
+            chores: Default::default(),
             bulk: OnceLock::new(),
             router: parts.router,
             store: parts.store,

@@ -129,7 +129,7 @@ fn run(log: &dyn RaftLog, work: Work) -> Option<LogBatch> {
 
 impl ActorBehavior for LogWriter {
     const KIND: &'static str = "log_writer";
-    const IS_SHARED: bool = true;
+    const GATHERS: bool = true;
     type Message = LogMessage;
 
     fn on(&mut self, mut input: LogMessage, cx: &mut Cx<'_, Self>) {

@@ -395,6 +395,7 @@ impl ActorBehavior for RegionPeer {
         self.reopen_lock_table();
         let may_doze = self.hand_overs.is_idle();
         self.view.doze_until(if may_doze { self.core.dozes_until() } else { Moment(0) });
+        cx.defer(if may_doze { self.core.deferred_topics() } else { 0 });
         self.traces.end_flush(batch_wait.is_some());
         if self.hand_overs.is_idle()
             && let Some(slot) = self.core.slot()

@@ -72,6 +72,10 @@ impl Message for PeerMessage {
         !matches!(self, Self::PeerTick | Self::LogMayBeCut { .. } | Self::StoreUnreachable { .. })
     }
 
+    fn topic(&self) -> u8 {
+        self.routine_topic()
+    }
+
     fn about(&self) -> &'static str {
         match self {
             Self::RaftReceived { message, .. } => raft_type(message),

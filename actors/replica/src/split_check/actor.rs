@@ -22,8 +22,9 @@ use troupe_storage::engine::{KvEngine, Survey};
 use troupe_storage::failure;
 use troupe_transport::node::{PdCaller, SharedDirectory};
 use troupe_types::pd::schedule::ScheduleRequest;
-use troupe_types::pd::{OperatorRequest, PdError, PdRequest, RegionReport};
+use troupe_types::pd::{OperatorRequest, PdError, PdReply, PdRequest, RegionReport};
 use troupe_types::range_change::SplitCause;
+use troupe_types::range_change::growth::{GROWING_LIMITS, allowed_bytes};
 use troupe_types::request::RegionReply;
 use troupe_types::txn::TxnCommand;
 use troupe_types::version::Feature;
@@ -123,6 +124,7 @@ pub fn start(parts: SplitCheckParts, parent: ActorId) -> SplitCheckHandle {
             options: latest.clone(),
             gauge: shared_gauge.clone(),
             is_gauging: false,
+            allowed_bytes: 0,
             sharing: shared_sharing.clone(),
             shared_at: Some(parts.env.now()),
         }
@@ -260,6 +262,8 @@ pub struct SplitChecker {
     options: watch::Receiver<SplitOptions>,
     gauge: Arc<OnceLock<Gauge>>,
     is_gauging: bool,
+    /// How large Regions may grow. It never falls, because a new PD leader knows too little at first.
+    allowed_bytes: u64,
     sharing: Arc<Sharing>,
     /// When the last report on shared transactions began; `None` until it has ended.
     shared_at: Option<Moment>,
@@ -289,7 +293,13 @@ impl SplitChecker {
                     self.parts.clone().survey(region, range, self.core.precision(region));
                 cx.spawn(surveyed, |checker, input, cx| checker.step(input, cx));
             }
-            Output::Split { region, keys, cause } => self.split(region, keys, cause, cx),
+            Output::Split { region, keys, cause } => {
+                let may_grow = GROWING_LIMITS.contains(&self.limits().bytes);
+                match may_grow && !matches!(cause, SplitCause::Load(_)) {
+                    true => self.grow_or_split(region, keys, cause, cx),
+                    false => self.split(region, keys, cause, cx),
+                }
+            }
             // The margin keeps the timer from firing early.
             Output::WakeAfter(rest) => {
                 let token = if rest.is_zero() { NEXT_STEP } else { RESTED };
@@ -302,6 +312,34 @@ impl SplitChecker {
         if let Some(peer) = self.parts.router.get(region) {
             action(&peer.view.meter);
         }
+    }
+
+    fn limits(&self) -> SplitOptions {
+        self.options.borrow().grown(self.allowed_bytes)
+    }
+
+    /// Splits unless the Stores have grown enough to raise the limit. The core asks again after a pause.
+    fn grow_or_split(
+        &self,
+        region: RegionId,
+        keys: Vec<Key>,
+        cause: SplitCause,
+        cx: &mut Cx<'_, Self>,
+    ) {
+        let asked = self.parts.pd.call(PdRequest::Cluster, cx.now().after(PD_TIMEOUT));
+        cx.spawn(asked, move |checker, reply, cx| {
+            let Ok(PdReply::Cluster(cluster)) = reply else { return };
+            let stores = || cluster.stores.iter();
+            let allowed = allowed_bytes(stores().map(|it| &it.stats));
+            checker.allowed_bytes = checker.allowed_bytes.max(allowed);
+            checker.step(Input::Configure(checker.limits()), cx);
+            // A new PD leader knows nothing of a Store until its first heartbeat.
+            let me = checker.parts.store;
+            let is_informed = stores().any(|it| it.info.id == me && it.stats.regions > 0);
+            if is_informed && !checker.limits().outgrows(&cause) {
+                checker.split(region, keys, cause, cx);
+            }
+        });
     }
 
     fn split(&self, region: RegionId, keys: Vec<Key>, cause: SplitCause, cx: &mut Cx<'_, Self>) {
@@ -438,8 +476,8 @@ impl ActorBehavior for SplitChecker {
             return self.step(Input::Wake, cx);
         }
         if self.options.has_changed().unwrap_or_default() {
-            let options = *self.options.borrow_and_update();
-            self.step(Input::Configure(options), cx);
+            self.options.mark_unchanged();
+            self.step(Input::Configure(self.limits()), cx);
         }
         self.read_gauge(cx);
         self.report_sharing(cx);

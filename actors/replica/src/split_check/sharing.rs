@@ -9,7 +9,9 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
-use troupe_types::pd::schedule::sharing::{MAX_SAMPLE_BYTES, MAX_SAMPLES, Pressure, SharingReport};
+use troupe_types::pd::schedule::sharing::{
+    CpuPressure, MAX_SAMPLE_BYTES, MAX_SAMPLES, SharingReport,
+};
 use troupe_types::txn::Prewrite;
 use troupe_types::{Key, RegionId, StoreId};
 
@@ -20,7 +22,7 @@ const PAUSE_PER_STORE: Duration = Duration::from_millis(10);
 const LONGEST_PAUSE: Duration = Duration::from_secs(5);
 
 /// Returns the pressure since the last call. May block.
-pub type PressureGauge = Arc<dyn Fn() -> Pressure + Send + Sync>;
+pub type PressureGauge = Arc<dyn Fn() -> CpuPressure + Send + Sync>;
 
 /// An even sample of a Store's prewrites whose primary key is in another request.
 #[derive(Debug, Default)]

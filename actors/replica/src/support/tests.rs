@@ -206,3 +206,14 @@ fn a_stall_ends_although_the_last_neighbour_has_left() {
     rig.step(Input::Tick(Vec::new()));
     assert!(!rig.core.view().is_stalled);
 }
+
+#[test]
+fn a_new_neighbour_that_answers_but_does_not_ask_yet_is_not_silent() {
+    let mut rig = Rig::new();
+    rig.tick(3 * TICKS);
+    assert!(rig.core.view().promise_to(OTHER).is_missed);
+    assert!(!rig.core.view().is_silent(OTHER));
+    rig.is_answered = false;
+    rig.tick(TICKS + 1);
+    assert!(rig.core.view().is_silent(OTHER));
+}

@@ -19,8 +19,8 @@ use troupe_storage::region_state::StoreIdent;
 use troupe_transport::node::{PdCaller, SharedDirectory};
 use troupe_transport::testing::FakeTransport;
 use troupe_types::pd::{
-    Expulsion, NodeInfo, OperatorRequest, PdError, PdReply, PdRequest, PdResult, RegionReport,
-    StoreInstructions,
+    ClusterView, Expulsion, NodeInfo, OperatorRequest, PdError, PdReply, PdRequest, PdResult,
+    RegionReport, StoreInstructions, StoreView,
 };
 use troupe_types::txn::gc::GcState;
 use troupe_types::{
@@ -57,6 +57,8 @@ pub struct FakePd {
     pub heartbeats: Mutex<Vec<Heartbeat>>,
     /// The latest report of each Region.
     pub reports: Mutex<BTreeMap<RegionId, RegionReport>>,
+    /// The Stores in PD's view of the cluster.
+    pub stores: Mutex<Vec<StoreView>>,
     /// The operators that PD was asked for. It runs none of them.
     pub operators: Mutex<Vec<(RegionId, OperatorRequest)>>,
 }
@@ -89,6 +91,17 @@ impl PdCaller for FakePd {
                     .extend(reports.into_iter().map(|it| (it.region.id, it)));
                 Ok(PdReply::RegionHeartbeat(Vec::new()))
             }
+            PdRequest::Cluster => Ok(PdReply::Cluster(Box::new(ClusterView {
+                cluster: ClusterId(1),
+                name: String::new(),
+                pd_leader: NodeId(1),
+                bootstrapped: true,
+                replicas: 1,
+                nodes: Vec::new(),
+                stores: self.stores.lock().unwrap().clone(),
+                regions: 1,
+                pd_replicas: 1,
+            }))),
             PdRequest::AddOperator { region, request } => {
                 self.operators.lock().unwrap().push((region, request));
                 Err(PdError::Unavailable { why: "not in this test".to_owned() })

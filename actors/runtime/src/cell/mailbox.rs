@@ -1,4 +1,5 @@
 //! Mailboxes with admission control, and ports: typed senders that hide the receiver.
+use super::tray::Tray;
 use super::{ActorBehavior, Cell, Delivery, Message};
 use crate::env::Env;
 use crate::registry::{ActorEntry, ActorId, ActorState};
@@ -56,6 +57,7 @@ pub enum Refused {
 
 struct Inner<A: ActorBehavior> {
     line: RwLock<Line<A>>,
+    tray: Arc<Tray<A::Message>>,
     entry: Arc<ActorEntry>,
     /// The incarnation that `line` leads to. `entry` is shared by all incarnations.
     generation: Generation,
@@ -121,7 +123,11 @@ impl<A: ActorBehavior> Mailbox<A> {
 
     fn with_line(line: Line<A>, entry: Arc<ActorEntry>, env: Env) -> Self {
         let generation = entry.generation();
-        Self(Arc::new(Inner { line: RwLock::new(line), entry, generation, env }))
+        Self(Arc::new(Inner { line: RwLock::new(line), tray: Tray::new(), entry, generation, env }))
+    }
+
+    pub(super) fn tray(&self) -> Arc<Tray<A::Message>> {
+        self.0.tray.clone()
     }
 
     pub(crate) fn downgrade(&self) -> WeakMailbox<A> {
@@ -186,7 +192,7 @@ impl<A: ActorBehavior> Mailbox<A> {
         message: A::Message,
         deadline: Moment,
     ) -> Result<(), (Refused, A::Message)> {
-        let Inner { line, entry, generation, env } = &*self.0;
+        let Inner { line, entry, generation, env, .. } = &*self.0;
         match &*line.read() {
             Line::Open(addr) | Line::Woken(addr, _) => return self.send(addr, message, deadline),
             Line::Shards(port) => return port.tell_by(message, deadline),
@@ -216,8 +222,8 @@ impl<A: ActorBehavior> Mailbox<A> {
         message: A::Message,
         deadline: Moment,
     ) -> Result<(), (Refused, A::Message)> {
-        let Inner { entry, generation, env, .. } = &*self.0;
-        let ((_, delivery), bytes) = (message.label(), message.bytes());
+        let Inner { tray, entry, generation, env, .. } = &*self.0;
+        let ((_, delivery), bytes, topic) = (message.label(), message.bytes(), message.topic());
         let admitted =
             check_alive(entry, *generation).and_then(|()| admit(entry, env, delivery, bytes));
         if let Err(refused) = admitted {
@@ -230,9 +236,22 @@ impl<A: ActorBehavior> Mailbox<A> {
             deadline,
             tags: if current.tags.is_empty() { current.tags } else { current.tags.next_hop() },
         };
+        // A deferred message would overtake those that are queued, and leave a gap in its trace.
+        let may_wait = topic != 0
+            && tray.defers(topic)
+            && header.tags.is_empty()
+            && entry.depth.load(Ordering::Relaxed) == 0;
+        let traced = Traced(Some((message, header)));
+        let Some(traced) = (if may_wait { tray.keep(topic, traced) } else { Some(traced) }) else {
+            return Ok(());
+        };
         entry.depth.fetch_add(1, Ordering::Relaxed);
         entry.bytes.fetch_add(bytes, Ordering::Relaxed);
-        addr.do_send(Traced(Some((message, header))));
+        if !A::GATHERS {
+            addr.do_send(traced);
+        } else if let Some(bell) = tray.gather(traced) {
+            addr.do_send(bell);
+        }
         Ok(())
     }
 

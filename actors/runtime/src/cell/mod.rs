@@ -7,6 +7,7 @@
 //! |---|---|
 //! | [`mailbox`] | admission control by depth and bytes, delivery classes, waking, ports |
 //! | [`shell`] | tracing, deadlines, recording, end-of-batch flush, yielding |
+//! | `tray` | delivery of many messages at once, and of those that can wait |
 //! | [`recorder`], [`tape`] | a record of recent inputs, for crash reports and replays |
 //!
 //! ```text
@@ -21,6 +22,7 @@ pub mod recorder;
 pub mod shell;
 pub mod slot;
 pub mod tape;
+mod tray;
 
 pub use mailbox::{Mailbox, Port, Refused};
 pub use shell::{Cell, Cx};
@@ -52,6 +54,11 @@ pub trait Message: Send + 'static {
     /// Returns whether the message wakes a sleeping actor. Otherwise it is dropped silently.
     fn wakes(&self) -> bool {
         true
+    }
+
+    /// Returns a bit by which the actor may [defer](Cx::defer) this message, or 0. Not for requests.
+    fn topic(&self) -> u8 {
+        0
     }
 
     /// Returns a short description for traces, where the name alone is not enough.
@@ -94,6 +101,9 @@ pub trait ActorBehavior: Sized + Unpin + 'static {
     /// Whether all replicas of a Store send to this actor. With turns no longer than theirs, it would
     /// fall ever further behind once thousands are awake.
     const IS_SHARED: bool = false;
+    /// Whether the messages that arrive between two turns are delivered as one. The actor does not yield
+    /// between them, so its handler must do little more than queue them.
+    const GATHERS: bool = false;
     type Message: Message;
 
     /// Handles a message, typically by stepping the core and performing its outputs.

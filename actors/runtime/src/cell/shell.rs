@@ -2,6 +2,7 @@
 //! after each batch, and yields so that a hot actor cannot starve its arbiter.
 use super::mailbox::{Header, Traced, WeakMailbox};
 use super::recorder::Recorded;
+use super::tray::{Bell, Tray};
 use super::{ActorBehavior, Mailbox, Message};
 use crate::env::Env;
 use crate::registry::{ActorEntry, ActorId};
@@ -41,6 +42,8 @@ struct Frame {
     has_driver: bool,
     /// The token of each timer that is set, and when it is due.
     timers: Vec<(u64, Moment)>,
+    /// The topics that the last flush has deferred, until the next input.
+    deferred: u8,
 }
 
 /// What to do once a timer or future has completed.
@@ -56,6 +59,7 @@ pub struct Cell<A: ActorBehavior> {
     frame: Frame,
     tasks: Tasks<A>,
     mailbox: WeakMailbox<A>,
+    tray: Arc<Tray<A::Message>>,
 }
 
 /// The context passed to an actor's handlers.
@@ -74,12 +78,14 @@ impl<A: ActorBehavior> Cell<A> {
             generation: mailbox.entry().generation(),
             has_driver: false,
             timers: Vec::new(),
+            deferred: 0,
             is_dirty: false,
             batch: 0,
             streak: 0,
             batch_tags: TraceTags::NONE,
         };
-        Self { actor, frame, tasks: Tasks::new(), mailbox: mailbox.downgrade() }
+        let (tray, mailbox) = (mailbox.tray(), mailbox.downgrade());
+        Self { actor, frame, tasks: Tasks::new(), mailbox, tray }
     }
 
     /// Runs `act` on the actor, and counts the time since `began` as busy.
@@ -89,10 +95,23 @@ impl<A: ActorBehavior> Cell<A> {
         ctx: &mut Context<Self>,
         act: impl FnOnce(&mut A, &mut Cx<'_, A>),
     ) {
+        self.run(tags, ctx, act);
+        self.count_busy(began);
+    }
+
+    fn run(
+        &mut self,
+        tags: TraceTags,
+        ctx: &mut Context<Self>,
+        act: impl FnOnce(&mut A, &mut Cx<'_, A>),
+    ) {
         let current = Current { actor: self.frame.entry.id, tags };
         let mut cx = Cx { ctx, frame: &mut self.frame, tasks: &self.tasks, mailbox: &self.mailbox };
         let actor = &mut self.actor;
         trace::with(current, || act(actor, &mut cx));
+    }
+
+    fn count_busy(&self, began: Moment) {
         self.frame.entry.add_busy(self.frame.env.now().since(began));
     }
 
@@ -108,6 +127,10 @@ impl<A: ActorBehavior> Cell<A> {
         let now = self.frame.env.now();
         self.record(now, "flush", [0, 0]);
         self.enter((now, tags), ctx, |actor, cx| actor.flush(cx));
+        // An actor that has stopped or fallen asleep has no next input.
+        if self.frame.deferred != 0 && ctx.state().alive() {
+            self.tray.defer(self.frame.deferred);
+        }
     }
 
     /// Schedules a flush, and periodically yields to the other actors on the arbiter.
@@ -136,6 +159,7 @@ impl<A: ActorBehavior> Cell<A> {
     /// Runs the completion of one task, if any is ready.
     fn complete_task(&mut self, ctx: &mut Context<Self>, task: &mut task::Context<'_>) -> bool {
         let Poll::Ready(Some(completion)) = self.tasks.poll_next_unpin(task) else { return false };
+        self.handle_deferred(ctx);
         completion(self, ctx);
         true
     }
@@ -145,6 +169,67 @@ impl<A: ActorBehavior> Cell<A> {
         while !ctx.waiting() && self.complete_task(ctx, task) {
             self.after_input(ctx);
         }
+    }
+
+    /// Handles `messages`, which count as one.
+    fn deliver(
+        &mut self,
+        messages: impl IntoIterator<Item = Traced<A::Message>>,
+        ctx: &mut Context<Self>,
+    ) {
+        let (began, mut is_first) = (self.frame.env.now(), true);
+        self.frame.entry.handled.fetch_add(1, Ordering::Relaxed);
+        for traced in messages {
+            // Those that are left are discarded.
+            if !ctx.state().alive() {
+                break;
+            }
+            let ((message, header), entry) = (traced.open(), &self.frame.entry);
+            entry.depth.fetch_sub(1, Ordering::Relaxed);
+            entry.bytes.fetch_sub(message.bytes(), Ordering::Relaxed);
+            if std::mem::take(&mut is_first) {
+                let waited = micros(began.since(header.sent));
+                entry.wait_us.fetch_add(waited, Ordering::Relaxed);
+                entry.max_wait_us.fetch_max(waited, Ordering::Relaxed);
+            }
+            self.handle_message(message, &header, began, ctx);
+        }
+        self.count_busy(began);
+        self.after_input(ctx);
+    }
+
+    /// Call before each input. The actor has chosen to let these messages wait, so that is not counted.
+    fn handle_deferred(&mut self, ctx: &mut Context<Self>) {
+        if std::mem::take(&mut self.frame.deferred) == 0 {
+            return;
+        }
+        let messages = self.tray.take();
+        if !messages.is_empty() {
+            let began = self.frame.env.now();
+            for (message, header) in messages.into_iter().map(Traced::open) {
+                self.handle_message(message, &header, began, ctx);
+            }
+            self.count_busy(began);
+        }
+    }
+
+    fn handle_message(
+        &mut self,
+        message: A::Message,
+        header: &Header,
+        now: Moment,
+        ctx: &mut Context<Self>,
+    ) {
+        if header.deadline <= now {
+            return message.expire();
+        }
+        let (name, _) = message.label();
+        self.record(now, name, message.detail());
+        self.frame.entry.set_last_message(name);
+        let span = self.span(name, &message, header);
+        let tags = trace::tags_of(span.as_ref());
+        self.frame.batch_tags.merge(&tags);
+        self.run(tags, ctx, |actor, cx| actor.on(message, cx));
     }
 
     /// Opens a span for handling `message`, if it is traced.
@@ -172,29 +257,16 @@ impl<A: ActorBehavior> Handler<Traced<A::Message>> for Cell<A> {
     type Result = ();
 
     fn handle(&mut self, traced: Traced<A::Message>, ctx: &mut Self::Context) {
-        let (message, header) = traced.open();
-        let entry = self.frame.entry.clone();
-        entry.depth.fetch_sub(1, Ordering::Relaxed);
-        entry.bytes.fetch_sub(message.bytes(), Ordering::Relaxed);
-        let began = self.frame.env.now();
-        let waited = micros(began.since(header.sent));
-        entry.handled.fetch_add(1, Ordering::Relaxed);
-        entry.wait_us.fetch_add(waited, Ordering::Relaxed);
-        entry.max_wait_us.fetch_max(waited, Ordering::Relaxed);
-        if header.deadline <= began {
-            message.expire();
-            self.after_input(ctx);
-            return;
-        }
-        let (name, _) = message.label();
-        self.record(began, name, message.detail());
-        entry.set_last_message(name);
-        let span = self.span(name, &message, &header);
-        let tags = trace::tags_of(span.as_ref());
-        self.frame.batch_tags.merge(&tags);
-        self.enter((began, tags), ctx, |actor, cx| actor.on(message, cx));
-        drop(span);
-        self.after_input(ctx);
+        self.handle_deferred(ctx);
+        self.deliver([traced], ctx);
+    }
+}
+
+impl<A: ActorBehavior> Handler<Bell<A::Message>> for Cell<A> {
+    type Result = ();
+
+    fn handle(&mut self, mut bell: Bell<A::Message>, ctx: &mut Self::Context) {
+        self.deliver(bell.answer(), ctx);
     }
 }
 
@@ -327,6 +399,13 @@ impl<A: ActorBehavior> Cx<'_, A> {
         if !std::mem::replace(&mut self.frame.has_driver, true) {
             self.ctx.spawn(Step::Tasks);
         }
+    }
+
+    /// Lets the messages of these [`topics`](Message::topic) wait for the actor's next input, which it must
+    /// be sure to get. Only for the [`ActorBehavior::flush`] of an actor that does not gather.
+    pub fn defer(&mut self, topics: u8) {
+        const { assert!(!A::GATHERS, "the tray has one use at a time") };
+        self.frame.deferred = topics;
     }
 
     /// Drops this actor until its next message, for which its supervisor builds it again. Returns

@@ -11,6 +11,8 @@ use std::time::Duration;
 use troupe_types::TraceTags;
 use troupe_types::trace::TRACE_HOPS;
 
+mod tray;
+
 /// An ordered log of events.
 #[derive(Clone, Default)]
 pub(crate) struct Seen(Arc<Mutex<Vec<String>>>);

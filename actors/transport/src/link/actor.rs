@@ -263,6 +263,7 @@ impl PeerLink {
 
 impl ActorBehavior for PeerLink {
     const KIND: &'static str = "peer_link";
+    const GATHERS: bool = true;
     type Message = LinkMessage;
 
     fn on(&mut self, message: LinkMessage, cx: &mut Cx<'_, Self>) {

@@ -1,7 +1,7 @@
 //! How busy each Store's CPU has been in the last few seconds.
 use std::collections::BTreeMap;
 use std::time::Duration;
-use troupe_types::pd::schedule::sharing::Pressure;
+use troupe_types::pd::schedule::sharing::CpuPressure;
 use troupe_types::{Moment, StoreId};
 
 /// A Store is saturated once it has been this busy for `SATURATED_AFTER`.
@@ -12,7 +12,7 @@ const MEMORY: Duration = Duration::from_secs(2);
 /// An older report says nothing about the present.
 const OUTDATED_AFTER: Duration = Duration::from_secs(30);
 
-/// The average of a Store's [`Pressure`]. A Store that measures nothing counts as idle.
+/// The average of a Store's [`CpuPressure`]. A Store that measures nothing counts as idle.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Strain {
     pub own_percent: f64,
@@ -49,7 +49,7 @@ struct Entry {
 pub struct Pressures(BTreeMap<StoreId, Entry>);
 
 impl Pressures {
-    pub(super) fn note(&mut self, store: StoreId, pressure: Pressure, now: Moment) {
+    pub(super) fn note(&mut self, store: StoreId, pressure: CpuPressure, now: Moment) {
         let before = self.recent(store, now).copied();
         let elapsed = before.map(|it| now.since(it.reported));
         let weight = elapsed.map_or(1.0, |it| it.div_duration_f64(it + MEMORY));

@@ -177,6 +177,9 @@ fn gc(config: &Config) -> GcOptions {
 
 fn snapshots(config: &Config) -> SnapshotOptions {
     SnapshotOptions {
+        // A request that is refused is repeated only after an election timeout.
+        generating: (config.snapshot.concurrent_send / 2)
+            .max(SnapshotOptions::default().generating),
         sending: config.snapshot.concurrent_send,
         keep_generated: config.snapshot.stale_after,
         keep_received: config.snapshot.stale_after,

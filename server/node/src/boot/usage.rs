@@ -15,7 +15,7 @@ use troupe_actors::runtime::supervision::ChildHandle;
 use troupe_config::Config;
 use troupe_terminal::resources::cores::Cores;
 use troupe_terminal::resources::{self, Resources};
-use troupe_types::pd::schedule::sharing::Pressure;
+use troupe_types::pd::schedule::sharing::CpuPressure;
 use troupe_types::raw_value::value_hash;
 
 /// The unit of CPU time in `/proc`, which Linux fixes.
@@ -54,7 +54,7 @@ pub(super) fn pressure_gauge(
         let mut last = last.lock().unwrap_or_else(PoisonError::into_inner);
         let (then, before) = std::mem::replace(&mut *last, (clock.now(), cores.times()));
         let (usage, percent) = (own(), |value: u64| value.min(100) as u8);
-        Pressure {
+        CpuPressure {
             own_percent: percent(usage.thread_percent.max(usage.node_percent)),
             machine_percent: percent(cores.percent(before, last.1, last.0.since(then))),
             machine,

@@ -150,7 +150,7 @@ impl RocksEngine {
         let clumps = std::mem::take(&mut *lock(&self.garbage.clumps));
         for clump in clumps {
             let range = KeyRange::new(clump.first, prefix_end(&clump.last));
-            if self.approximate_bytes(&range) <= clump.records * DENSE_BYTES_PER_RECORD {
+            if self.table_bytes(&range) <= clump.records * DENSE_BYTES_PER_RECORD {
                 self.garbage.keys().add(range);
             }
         }

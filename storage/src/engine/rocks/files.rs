@@ -1,6 +1,6 @@
 //! Region snapshots in RocksDB: exports a range to SST files and replaces a range from them.
 use super::super::files::{self, BYTES_PER_SYNC, family};
-use super::super::{Cf, ExportedFile, KvEngine, KvSnapshot, Modify};
+use super::super::{Cf, ExportedFile, KvEngine, KvSnapshot, Modify, WriteBatch};
 use super::{RocksEngine, end_of};
 use crate::encryption::Encryption;
 use crate::error::StorageError;
@@ -138,7 +138,7 @@ pub(super) fn replace(
     let used = used_families(engine, range)?;
     // A new replica usually has nothing to clear, and every flush adds files to level 0.
     if !used.is_empty() {
-        clear(engine, range, &used, Vec::new())?;
+        clear(engine, std::slice::from_ref(range), &used, Vec::new())?;
     }
     let targets = files.iter().map(family).collect::<Result<Vec<_>, _>>()?;
     for cf in used.into_iter().filter(|cf| targets.contains(cf)) {
@@ -153,29 +153,34 @@ pub(super) fn replace(
     Ok(())
 }
 
-/// Atomically deletes all rows of `range` and applies `changes`.
+/// Atomically deletes all rows of `ranges` and applies `changes`.
 pub(super) fn remove(
     engine: &RocksEngine,
-    range: &KeyRange,
+    ranges: &[KeyRange],
     changes: Vec<Modify>,
 ) -> Result<(), StorageError> {
-    let _replacing = Replacing::begin(engine, range);
-    clear(engine, range, &Cf::DATA, changes)
+    let _replacing: Vec<_> = ranges.iter().map(|range| Replacing::begin(engine, range)).collect();
+    clear(engine, ranges, &Cf::DATA, changes)
 }
 
-/// Atomically deletes the rows of `range` in `cfs` and applies `changes`.
+fn tombstones<'a>(cfs: &'a [Cf], range: &'a KeyRange) -> impl Iterator<Item = Modify> + 'a {
+    cfs.iter().map(|cf| Modify::DeleteRange(*cf, cf.rows(range)))
+}
+
+/// Atomically deletes the rows of `ranges` in `cfs` and applies `changes`. Does not wait for free space.
 ///
 /// Dropping a file also drops its tombstones, which can resurrect rows in deeper files that extend
-/// beyond `range` and are therefore kept. So files are dropped only from column families with a
+/// beyond a range and are therefore kept. So files are dropped only from column families with a
 /// fresh range tombstone. The range is then checked again, because a compaction may have moved that
 /// tombstone into a dropped file.
 fn clear(
     engine: &RocksEngine,
-    range: &KeyRange,
+    ranges: &[KeyRange],
     cfs: &[Cf],
-    changes: Vec<Modify>,
+    mut changes: Vec<Modify>,
 ) -> Result<(), StorageError> {
-    engine.delete_ranges(cfs, range, changes)?;
+    changes.extend(ranges.iter().flat_map(|range| tombstones(cfs, range)));
+    engine.write_once(&WriteBatch { changes })?;
     let cleared_at = engine.db.latest_sequence_number();
     // There is no WAL, so flush to make the deletion and `changes` durable. This also empties the
     // memtables; otherwise an overlapping ingestion would flush them while blocking all writers.
@@ -183,13 +188,29 @@ fn clear(
     if has_older_views(engine, cleared_at)? {
         return Ok(());
     }
+    for range in ranges {
+        free_files(engine, range, cfs)?;
+        let changes: Vec<_> = tombstones(&used_families(engine, range)?, range).collect();
+        if !changes.is_empty() {
+            engine.write_once(&WriteBatch { changes })?;
+            engine.flush()?;
+        }
+    }
+    Ok(())
+}
+
+/// Frees what it cheaply can of a deleted `range`.
+fn free_files(engine: &RocksEngine, range: &KeyRange, cfs: &[Cf]) -> Result<(), StorageError> {
     // The history of raw keys has other bounds. It is short-lived, so leave its files to compaction.
-    let same_bounds: Vec<Cf> = cfs.iter().copied().filter(|cf| cf.rows(range) == *range).collect();
-    drop_whole_files(engine, &same_bounds, range)?;
-    let uncovered = used_families(engine, range)?;
-    if !uncovered.is_empty() {
-        engine.delete_ranges(&uncovered, range, Vec::new())?;
-        engine.flush()?;
+    let same_bounds = cfs.iter().copied().filter(|cf| cf.rows(range) == *range);
+    // Only a compaction tells RocksDB which blobs have become garbage.
+    let (with_blobs, others): (Vec<Cf>, Vec<Cf>) =
+        same_bounds.partition(|cf| engine.max_blob_bytes(*cf, &range.start, end_of(range)) > 0);
+    drop_whole_files(engine, &others, range)?;
+    for cf in with_blobs {
+        if engine.has_space_to_compact(cf, &range.start, end_of(range))? {
+            compact(engine, cf, range);
+        }
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Settings that follow the size of a column family: larger files, and Zstandard in the last level.
+//! Settings that follow the data of a column family: larger files, Zstandard in the last level, and blob files.
 use super::options::{LEVEL_BASE_BYTES, TARGET_FILE_BYTES};
 use super::{Cf, RocksEngine};
 use crate::error::StorageError;
@@ -15,21 +15,22 @@ const MIN_FILES: u64 = 128;
 /// Zstandard would cost much time to save little space.
 const MIN_MEMTABLES_FOR_ZSTANDARD: u64 = 8;
 /// Opening a file reads its index. An older build must get past that to report that it is too old,
-/// instead of a damaged directory.
+/// instead of a damaged directory. Blocks shrink, because a read that misses the cache unpacks a whole one.
 const ZSTANDARD: [(&str, &str); 2] = [
     ("bottommost_compression", "kZSTD"),
-    ("block_based_table_factory", "{enable_index_compression=false}"),
+    ("block_based_table_factory", "{enable_index_compression=false;block_size=4096}"),
 ];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Layout {
     file_bytes: u64,
     uses_zstandard: bool,
+    uses_blobs: bool,
 }
 
 impl Default for Layout {
     fn default() -> Self {
-        Self { file_bytes: TARGET_FILE_BYTES, uses_zstandard: false }
+        Self { file_bytes: TARGET_FILE_BYTES, uses_zstandard: false, uses_blobs: false }
     }
 }
 
@@ -53,7 +54,11 @@ impl RocksEngine {
             // Builds without Zstandard may open the directory until its version keeps them out.
             let uses_zstandard = current.uses_zstandard
                 || is_large && read_durable_cluster_version(self)?.allows(Feature::BulkData);
-            let wanted = Layout { file_bytes: file_bytes(bytes), uses_zstandard };
+            let uses_blobs = cf == Cf::Default
+                && self.blobs.are_wanted(current.uses_blobs)
+                && (current.uses_blobs
+                    || read_durable_cluster_version(self)?.allows(Feature::BlobFiles));
+            let wanted = Layout { file_bytes: file_bytes(bytes), uses_zstandard, uses_blobs };
             if wanted == *current {
                 continue;
             }
@@ -61,6 +66,10 @@ impl RocksEngine {
                 (wanted.file_bytes.to_string(), compaction_bytes(bytes).to_string());
             let mut settings =
                 vec![("target_file_size_base", &*file), ("max_compaction_bytes", &*compaction)];
+            if uses_blobs {
+                self.blobs.expect_files();
+            }
+            settings.push(("enable_blob_files", if uses_blobs { "true" } else { "false" }));
             if uses_zstandard {
                 settings.extend(ZSTANDARD);
             }

@@ -15,6 +15,8 @@ use std::sync::Arc;
 const MIB: u64 = 1024 * 1024;
 /// Gives a false positive rate of about 1%.
 const BLOOM_BITS_PER_KEY: f64 = 10.0;
+/// The size of the filter over the locks in a memtable, as a share of it: a dozen bits for each row.
+const LOCK_FILTER_SHARE: f64 = 0.01;
 const BLOCK_BYTES: usize = 16 * 1024;
 /// Locks and replica states are read one at a time.
 const SMALL_BLOCK_BYTES: usize = 4 * 1024;
@@ -151,7 +153,13 @@ impl RocksOptions {
         options.set_max_bytes_for_level_base(LEVEL_BASE_BYTES);
         // The default of 25 files exceeds the space that `stalls` keeps free for a compaction.
         options.set_max_compaction_bytes(LEVEL_BASE_BYTES);
+        if cf == Cf::Default {
+            super::blobs::configure(&mut options, cache);
+        }
         if cf == Cf::Lock {
+            // Most keys that are looked up have not been locked since the last flush.
+            options.set_memtable_whole_key_filtering(true);
+            options.set_memtable_prefix_bloom_ratio(LOCK_FILTER_SHARE);
             // Nearly all flushed locks are tombstones, and every scan steps over them.
             options.set_level_zero_file_num_compaction_trigger(1);
             options.set_max_bytes_for_level_base(LEVEL_BASE_BYTES / 4);

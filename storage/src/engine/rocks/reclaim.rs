@@ -95,13 +95,16 @@ impl RocksEngine {
         Ok(has_compacted && self.has_tombstones()?)
     }
 
-    /// Compacts the table file at `path`, so that its rows end up in new files. Ignores any other
+    /// Compacts the table or blob file at `path`, so that its rows end up in new files. Ignores any other
     /// file. Returns `false` if the disk is short of space.
     ///
     /// # Errors
     /// Fails if the engine cannot list its files.
     pub fn rewrite_table(&self, path: &Path) -> Result<bool, StorageError> {
         let _call = StorageCall::enter();
+        if let Some(number) = super::blobs::number_of(path) {
+            return self.empty_blob_files_through(number);
+        }
         let files = self.list_files()?;
         for cf in Cf::ALL {
             let tables = Table::all_of(cf, &files);

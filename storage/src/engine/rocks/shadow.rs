@@ -1,6 +1,6 @@
 //! Opens a stopped database without changing it.
 //!
-//! RocksDB never modifies a table file. A *shadow* is a scratch directory with links to those files
+//! RocksDB never modifies a table or blob file. A *shadow* is a scratch directory with links to those files
 //! and copies of the few others. Unlike RocksDB's read-only mode, it accepts the writes of a replay.
 use super::{RocksEngine, RocksOptions};
 use crate::encryption::Encryption;
@@ -51,7 +51,11 @@ impl RocksEngine {
         mirror(origin, scratch).map_err(|e| StorageError::io("copying", origin, e))?;
         let database = options.database(encryption)?;
         rocksdb::DB::repair(&database, scratch).map_err(StorageError::engine)?;
-        Self::open_with(scratch, options, encryption, false)
+        super::blobs::register_files(scratch, encryption)
+            .map_err(|e| StorageError::io("adding the blob files", scratch, e))?;
+        let engine = Self::open_with(scratch, options, encryption, false)?;
+        engine.drop_unreadable_blobs()?;
+        Ok(engine)
     }
 }
 
@@ -60,7 +64,7 @@ fn mirror(origin: &Path, scratch: &Path) -> std::io::Result<()> {
     for entry in std::fs::read_dir(origin)? {
         let name = entry?.file_name().to_string_lossy().into_owned();
         let (from, to) = (origin.join(&name), scratch.join(&name));
-        if name.ends_with(".sst") {
+        if name.ends_with(".sst") || name.ends_with(".blob") {
             std::os::unix::fs::symlink(from, to)?;
         } else if name == "CURRENT" || name == "IDENTITY" || name.starts_with("MANIFEST-") {
             crate::engine::copy_content(&from, &to)?;

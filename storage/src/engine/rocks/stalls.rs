@@ -12,6 +12,7 @@
 //! It also has the engine compact deleted data away; see [`super::reclaim`].
 use super::layout::compaction_bytes;
 use super::options::LEVEL_BASE_BYTES;
+use super::reclaim::Table;
 use super::{Cf, RocksEngine};
 use crate::error::StorageError;
 use crate::space::free_bytes;
@@ -68,6 +69,21 @@ impl RocksEngine {
     pub(super) fn fits_compaction(&self, output: u64) -> Result<bool, StorageError> {
         let bytes = output + self.property_sum(SIZE_ALL_MEM_TABLES)?;
         Ok(self.free_bytes() >= bytes + bytes.min(self.options.memtable_bytes()))
+    }
+
+    /// A compaction temporarily needs as much space as the files it replaces.
+    pub(super) fn has_space_to_compact(
+        &self,
+        cf: Cf,
+        start: &[u8],
+        end: &[u8],
+    ) -> Result<bool, StorageError> {
+        if self.has_plenty_of_space() {
+            return Ok(true);
+        }
+        let tables = Table::all_of(cf, &self.list_files()?);
+        let inputs = tables.iter().filter(|it| *it.first <= *end && *it.last >= *start);
+        self.fits_compaction(inputs.map(|table| table.bytes).sum())
     }
 
     pub(super) fn free_bytes(&self) -> u64 {

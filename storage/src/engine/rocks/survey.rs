@@ -14,6 +14,8 @@
 //! A rough survey cuts the range into eight strides of equal length, and takes a short probe at the
 //! start of each. That misjudges a stride that is partly deleted, so it gives way to a full survey
 //! if any stride is nearly empty.
+//!
+//! Values in [blob files](super::blobs) have next to no distance, so a range with many of them is not sampled.
 use super::super::survey::{RangeSize, Tally};
 use super::snapshot::OwnedSnapshot;
 use super::view::View;
@@ -32,7 +34,7 @@ const GAP_RATIO: u64 = 8;
 /// A range with less in its files is surveyed in full.
 pub(super) const MIN_ROUGH_BYTES: u64 = 2 << 20;
 const ROUGH_STRIDES: u64 = 8;
-/// Four blocks. The rounding errors of the strides tend to cancel out.
+/// At least four blocks. The rounding errors of the strides tend to cancel out.
 const ROUGH_PROBE_BYTES: u64 = 64 << 10;
 
 impl RocksEngine {
@@ -43,6 +45,9 @@ impl RocksEngine {
         tally: &mut Tally,
         rows: &KeyRange,
     ) -> Result<(), StorageError> {
+        if self.hides_blobs(tally.cf, rows) {
+            return self.count_with_blobs(snapshot, tally, rows);
+        }
         let view = View { fills_cache: false, ..View::new(snapshot) };
         let (cf, end) = (tally.cf, Bytes::copy_from_slice(end_of(rows)));
         let mut rest = KeyRange::new(rows.start.clone(), end.clone());
@@ -73,6 +78,9 @@ impl RocksEngine {
         tally: &mut Tally,
         rows: &KeyRange,
     ) -> Result<(), StorageError> {
+        if self.hides_blobs(tally.cf, rows) {
+            return self.count_with_blobs(snapshot, tally, rows);
+        }
         let view = View { fills_cache: false, ..View::new(snapshot) };
         let (cf, end) = (tally.cf, Bytes::copy_from_slice(end_of(rows)));
         let mut rest = KeyRange::new(rows.start.clone(), end.clone());

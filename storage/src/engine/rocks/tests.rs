@@ -6,7 +6,7 @@ use std::time::Duration;
 use troupe_types::{LogIndex, RegionId, Term, codec};
 
 mod encrypted;
-mod filters;
+pub(super) mod filters;
 mod full_disk;
 mod sweep;
 #[cfg(not(foreign_rocksdb))]

@@ -1,5 +1,6 @@
 //! Tests prewrites that add or have conditions, especially when they are delivered again.
 use super::*;
+use crate::engine::counting::CountingSnapshot;
 use troupe_types::txn::formula::{Decline, Effect, Formula};
 use troupe_types::txn::session::{Comparison, Condition};
 
@@ -64,4 +65,29 @@ fn a_commit_after_the_snapshot_is_a_conflict() {
     world.store(put_value(&a, "4"), 1, 2);
     world.store(put_value(&a, "0"), 8, 11);
     assert!(matches!(world.run(&withdraw(&a, 10, true)), Err(TxnError::WriteConflict { .. })));
+}
+
+#[test]
+fn a_formula_and_its_prewrite_read_the_key_once() {
+    let (mut world, a) = (World::default(), key("a"));
+    world.store(put_value(&a, "4"), 1, 2);
+    let snapshot = CountingSnapshot::new(world.engine.snapshot());
+    let (max_ts, gc_safe_point) = Default::default();
+    let memory = &world.memory;
+    let context =
+        TxnContext { snapshot: &snapshot, memory, max_ts, may_remember: false, gc_safe_point };
+    assert_eq!(sum(execute(&withdraw(&a, 10, false), &context).unwrap().result.unwrap()), "1");
+    assert_eq!((snapshot.gets.into_inner(), snapshot.scans.into_inner()), (1, 1));
+}
+
+#[test]
+fn a_value_is_found_below_any_number_of_other_records() {
+    for (before, after) in [(0, 3), (0, 4), (0, 9), (1, 0), (9, 3), (9, 9)] {
+        let (mut world, a) = (World::default(), key("a"));
+        world.store(put_value(&a, "4"), 1, 2);
+        for start_ts in (10..10 + before).chain(30..30 + after) {
+            world.run(&rollback(&a, start_ts)).unwrap();
+        }
+        assert_eq!(sum(world.run(&withdraw(&a, 20, false))), "1", "{before} and {after}");
+    }
 }

@@ -16,12 +16,12 @@ pub struct SharingReport {
     /// The Region and the primary key of some of those, picked evenly.
     pub samples: Vec<(RegionId, Key)>,
     /// `None` if the system does not measure it.
-    pub pressure: Option<Pressure>,
+    pub pressure: Option<CpuPressure>,
 }
 
 /// How much of its CPU time a Store has used.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Pressure {
+pub struct CpuPressure {
     /// The node's share of its cores, or its busiest thread's share of one, whichever is higher.
     pub own_percent: u8,
     /// The share of those cores that all programs used.

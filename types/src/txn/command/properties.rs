@@ -30,6 +30,7 @@ impl TxnCommand {
             Self::CheckTxnStatus(check) => vec![&check.primary],
             Self::Ingest(piece) => vec![&piece.span.start],
             Self::Turn(turn) => turn.keys.iter().collect(),
+            Self::CommitKeys(commits) => commits.iter().map(|it| &it.key).collect(),
             Self::ResolveLocks { .. } | Self::PersistLocks { .. } => Vec::new(),
         }
     }
@@ -59,7 +60,7 @@ impl TxnCommand {
             | Self::Flush { start_ts, .. } => Some(*start_ts),
             Self::Ingest(piece) => Some(piece.terms.attempt_ts),
             Self::Turn(turn) => Some(turn.ticket),
-            Self::ResolveLocks { .. } | Self::PersistLocks { .. } => None,
+            Self::ResolveLocks { .. } | Self::PersistLocks { .. } | Self::CommitKeys(_) => None,
         }
     }
 
@@ -101,6 +102,7 @@ impl TxnCommand {
             | Self::CheckTxnStatus(_)
             | Self::CheckSecondaryLocks { .. }
             | Self::ResolveKeys { .. }
+            | Self::CommitKeys(_)
             | Self::ResolveLocks { .. }
             | Self::PersistLocks { .. }
             | Self::Ingest(_)
@@ -127,6 +129,7 @@ impl TxnCommand {
             | Self::CheckTxnStatus(_)
             | Self::CheckSecondaryLocks { .. }
             | Self::ResolveKeys { .. }
+            | Self::CommitKeys(_)
             | Self::ResolveLocks { .. }
             | Self::Turn(_)
             | Self::PersistLocks { .. } => None,
@@ -164,6 +167,7 @@ impl TxnCommand {
             | Self::HeartBeat(_)
             | Self::CheckSecondaryLocks { .. }
             | Self::ResolveKeys { .. }
+            | Self::CommitKeys(_)
             | Self::ResolveLocks { .. }
             | Self::Ingest(_)
             | Self::Turn(_)
@@ -183,6 +187,9 @@ impl TxnCommand {
                 lock.for_update_ts.max(lock.min_commit_ts)
             }
             Self::Commit { commit_ts, .. } | Self::ResolveKeys { commit_ts, .. } => *commit_ts,
+            Self::CommitKeys(commits) => {
+                commits.iter().map(|it| it.commit_ts).max().unwrap_or_default()
+            }
             Self::CheckTxnStatus(check) => {
                 given(check.caller_start_ts).max(given(check.current_ts))
             }
@@ -231,6 +238,7 @@ impl TxnCommand {
             Self::PersistLocks { .. } => "persist_locks",
             Self::Ingest(_) => "ingest",
             Self::Turn(_) => "turn",
+            Self::CommitKeys(_) => "commit_keys",
         }
     }
 

@@ -81,7 +81,7 @@ impl Cleanup {
 }
 
 /// Timeout for one cleanup attempt.
-const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Delay after a failed attempt.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// Cleanup is abandoned after this long.
@@ -113,9 +113,15 @@ impl Default for CleanupLimits {
 impl Coordinator {
     /// Runs `cleanup` in the background.
     pub(crate) fn clean_up(self: &Arc<Self>, cleanup: Cleanup) {
-        if cleanup == Cleanup::Nothing {
-            return;
+        match &cleanup {
+            Cleanup::Nothing => {}
+            Cleanup::Commit { keys, start_ts, commit_ts }
+                if self.try_commit_jointly(keys, *start_ts, *commit_ts) => {}
+            _ => self.clean_up_alone(cleanup),
         }
+    }
+
+    pub(super) fn clean_up_alone(self: &Arc<Self>, cleanup: Cleanup) {
         let this = self.clone();
         self.client.spawn(async move {
             if let Err(error) = this.clean_up_with_retries(&cleanup).await {

@@ -17,7 +17,7 @@
 //! | `indexing` | adds the entries of secondary indexes |
 //! | `commit`, `prewrite` | the commit protocols |
 //! | `serializable` | read validation |
-//! | `cleanup` | commits or rolls back the remaining locks after the response |
+//! | `cleanup`, `joint_commits` | commits or rolls back the remaining locks after the response |
 //! | `one_shot`, `turns` | one-shot transactions, and their turns on busy keys |
 //! | `formulas` | commits sums and conditions without reading first |
 //! | `idempotency`, `records` | transactions that commit at most once, and where their outcomes are kept |
@@ -30,6 +30,7 @@ mod formulas;
 mod heartbeat;
 mod idempotency;
 mod indexing;
+mod joint_commits;
 mod one_shot;
 mod patch;
 mod pessimistic;
@@ -58,6 +59,7 @@ pub(crate) use transaction::Transaction;
 
 use self::cleanup::CleanupLimits;
 use self::core::place::BusyKeys;
+use self::joint_commits::OpenBatch;
 use self::reclaim::Reclaimer;
 use crate::offload::Offload;
 use crate::queries::indexes::CatalogCache;
@@ -82,6 +84,7 @@ pub(crate) struct Coordinator {
     max_value_bytes: usize,
     reclaimer: Arc<Reclaimer>,
     cleanup_limits: CleanupLimits,
+    open_batch: OpenBatch,
     busy_keys: Mutex<BusyKeys>,
 }
 
@@ -104,6 +107,7 @@ impl Coordinator {
             max_value_bytes,
             reclaimer: Reclaimer::new(client, resolver),
             cleanup_limits: CleanupLimits::default(),
+            open_batch: OpenBatch::default(),
             busy_keys: Mutex::default(),
         })
     }

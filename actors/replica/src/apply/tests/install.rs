@@ -24,15 +24,19 @@ fn install(engine: Arc<dyn KvEngine>, task: &Installation) -> Result<(), Install
 
 /// Writes a snapshot containing row `b` to `folder`.
 fn snapshot_of_b(folder: &std::path::Path) -> SnapshotManifest {
+    snapshot_of(seventh(), "b", folder)
+}
+
+fn snapshot_of(region: Region, row: &'static str, folder: &std::path::Path) -> SnapshotManifest {
     let source = MemoryEngine::new();
-    let put = Modify::Put(Cf::Default, "b".into(), "new".into());
+    let put = Modify::Put(Cf::Default, row.into(), "new".into());
     source.write(WriteBatch { changes: vec![put] }, Durability::Synced).unwrap();
-    let exported = source.export(&*source.snapshot(), &seventh().range, folder).unwrap();
+    let exported = source.export(&*source.snapshot(), &region.range, folder).unwrap();
     for (n, file) in exported.iter().enumerate() {
         std::fs::rename(&file.path, folder.join(n.to_string())).unwrap();
     }
     let files = exported.into_iter().map(|file| file.meta).collect();
-    SnapshotManifest { region: seventh(), index: LogIndex(50), term: Term(9), files }
+    SnapshotManifest { region, index: LogIndex(50), term: Term(9), files }
 }
 
 /// A replica with the old row `c`, and a snapshot for it that holds `b`.
@@ -328,4 +332,41 @@ fn a_removal_that_found_the_disk_full_still_frees_the_files() {
         assert!(!scene.bench.has("c"));
         assert_eq!(engine.freed(), [seventh().range.data_range()]);
     });
+}
+
+/// Installs snapshots of one row each on an empty Store. Returns the rows that it has after a power cut,
+/// and the number of flushes.
+fn install_together(snapshots: Vec<(Region, &'static str)>) -> (Vec<&'static str>, u32) {
+    let (parent, disk) = (tempfile::tempdir().unwrap(), Arc::new(MemoryEngine::new()));
+    let engine = Arc::new(FaultyEngine::new(disk.clone(), u32::MAX, InjectedFailure::PowerCut));
+    let task = |(region, row): &(Region, &'static str)| {
+        let folder = parent.path().join(row);
+        std::fs::create_dir(&folder).unwrap();
+        Installation {
+            peer: PeerId(101),
+            manifest: snapshot_of(region.clone(), row, &folder),
+            folder,
+        }
+    };
+    let tasks: Vec<_> = snapshots.iter().map(task).collect();
+    let tasks: Vec<_> = tasks.iter().map(|task| (task, false)).collect();
+    let executor = SharedExecutor::new(executor(engine.clone()));
+    let results = crate::apply::install::install_all(&*engine, &executor, &tasks);
+    assert!(results.iter().all(Result::is_ok), "{results:?}");
+    disk.crash();
+    let rows = snapshots.iter().map(|(_, row)| *row);
+    (
+        rows.filter(|row| disk.get(Cf::Default, row.as_bytes()).unwrap().is_some()).collect(),
+        engine.flushes(),
+    )
+}
+
+#[test]
+fn snapshots_share_their_flushes_unless_one_displaces_another() {
+    let apart =
+        vec![(region(7, "a", "n"), "b"), (region(8, "n", "t"), "p"), (region(9, "t", "z"), "u")];
+    assert_eq!(install_together(apart), (vec!["b", "p", "u"], 2));
+    let mut merged = region(7, "a", "t");
+    merged.epoch.version += 1;
+    assert_eq!(install_together(vec![(region(8, "n", "t"), "p"), (merged, "b")]), (vec!["b"], 4));
 }

@@ -87,6 +87,10 @@ impl Backlog {
         !self.collected.is_empty()
     }
 
+    pub(super) fn held_bytes(&self) -> u64 {
+        self.held.bytes()
+    }
+
     pub(super) fn collected_bytes(&self) -> u64 {
         self.collected.iter().map(entry_bytes).sum()
     }

@@ -40,7 +40,10 @@ impl<W> RegionCore<W> {
         if self.now >= latest || self.support.is_stalled {
             return;
         }
-        let doze = if self.is_leader() { self.doze_as_leader() } else { self.doze_as_follower() };
+        let doze = match self.is_leader() {
+            true => self.doze_as_leader().or_else(|| self.doze_until_answered()),
+            false => self.doze_as_follower(),
+        };
         if let Some(doze) = doze {
             self.doze = Doze { until: doze.until.min(latest), ..doze };
         }
@@ -69,6 +72,26 @@ impl<W> RegionCore<W> {
         Some(Doze { until, is_resting_leader: false })
     }
 
+    /// The answers that this leader lacks may be waiting for its next input. It looks for them when it
+    /// would announce its rest, or repeat that.
+    fn doze_until_answered(&self) -> Option<Doze> {
+        let log = &self.node.raft.raft_log;
+        let may_doze = self.awaits_only_late_answers()
+            && log.persisted == log.last_index()
+            && self.others().all(|it| self.support.is_usable(it.store))
+            && !self.must_step_down()
+            && !self.needs_timed_lease();
+        let last_sent = match self.announcement() {
+            // After a request, the next tick ends the rest.
+            Some((at, _)) if at <= self.rest.last_used => return None,
+            Some((at, _)) => at,
+            None => self.proposals.last_sent(),
+        };
+        let next_report = self.last_report.after(self.options.report_interval);
+        let until = last_sent.after(self.pause_before_rest()).min(next_report);
+        may_doze.then_some(Doze { until, is_resting_leader: false })
+    }
+
     fn doze_as_follower(&self) -> Option<Doze> {
         let (pledge, region) = (self.binding_pledge()?, self.region());
         let promise = self.support.promise_to(pledge.leader.store);
@@ -85,7 +108,8 @@ impl<W> RegionCore<W> {
             && self.snapshots.is_idle()
             && !self.backlog.is_collecting();
         let heard = self.last_contact.get(&pledge.leader.id).map_or(self.started, |it| it.at);
-        let until = if self.is_quiet() { Moment::NEVER } else { heard.after(self.patience()) };
+        let needs_no_leader = self.is_quiet() || self.waits_only_for_apply();
+        let until = if needs_no_leader { Moment::NEVER } else { heard.after(self.patience()) };
         may_doze.then_some(Doze { until, is_resting_leader: false })
     }
 }

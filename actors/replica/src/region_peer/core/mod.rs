@@ -27,6 +27,7 @@
 //! | `pledges.rs` | pledges, and leases by support between Stores |
 //! | `sleep.rs` | when an idle replica rests and sleeps, and how it wakes |
 //! | `doze.rs` | which ticks a replica can do without |
+//! | `defer.rs` | which messages can wait for its next input |
 //! | `admin.rs` | membership changes and leader transfer |
 //! | `ranges.rs` | proposing the steps of splits and merges |
 //! | `snapshots.rs` | requesting, sending, receiving and installing snapshots |
@@ -49,6 +50,7 @@ pub mod storage;
 
 mod admin;
 mod backlog;
+mod defer;
 mod donate;
 mod donors;
 mod doze;

@@ -117,6 +117,15 @@ impl<W> Proposals<W> {
         self.pending.is_empty() && self.outstanding.is_empty()
     }
 
+    pub(super) fn has_pending(&self) -> bool {
+        !self.pending.is_empty()
+    }
+
+    /// Returns when the newest entry of writes was sent.
+    pub(super) fn last_sent(&self) -> Moment {
+        self.last.map_or(Moment(0), |last| last.sent)
+    }
+
     pub(super) fn pending_bytes(&self) -> u64 {
         self.pending.iter().map(|it| it.command.approximate_bytes() as u64).sum()
     }

@@ -350,14 +350,14 @@ impl<W> RegionCore<W> {
         let has_applied = self.applied_term == self.term() || planted!(NoopSkipped);
         let is_frozen = self.region().is_frozen() && !planted!(FrozenServes);
         let is_settled = has_applied && !self.halted && !is_frozen;
-        let delegate = Delegate {
-            region: self.node.store().region().clone(),
-            term: self.term(),
-            leader: self.leader(),
-            may_serve: self.is_leader() && is_settled,
-            halted: self.halted,
+        let (region, may_serve) = (self.node.store().region(), self.is_leader() && is_settled);
+        let (term, leader, halted) = (self.term(), self.leader(), self.halted);
+        let is_same = |it: &Delegate| {
+            (it.term, it.leader, it.may_serve, it.halted) == (term, leader, may_serve, halted)
+                && it.region == *region
         };
-        if self.published.as_ref() != Some(&delegate) {
+        if !self.published.as_ref().is_some_and(is_same) {
+            let delegate = Delegate { region: region.clone(), term, leader, may_serve, halted };
             self.published = Some(delegate.clone());
             out.push(Output::Publish(delegate));
         }

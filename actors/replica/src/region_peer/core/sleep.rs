@@ -438,12 +438,12 @@ impl<W> RegionCore<W> {
     }
 
     /// Returns whether every entry is committed, but not applied yet. No leader can help with that.
-    fn waits_only_for_apply(&self) -> bool {
+    pub(super) fn waits_only_for_apply(&self) -> bool {
         let log = &self.node.raft.raft_log;
         !self.halted && log.committed == log.last_index() && self.applied.get() < log.committed
     }
 
-    fn is_unused(&self) -> bool {
+    pub(super) fn is_unused(&self) -> bool {
         self.now.since(self.rest.last_used) >= self.options.sleep_after
     }
 

@@ -14,6 +14,7 @@
 //! | any other write | normal | after [`MAX_SURVEY_AGE`] |
 //!
 //! A restart surveys every Region, so the first survey of a range may be [rough](Precision).
+mod growth;
 mod load;
 mod queue;
 mod relief;

@@ -1,5 +1,7 @@
 //! When Regions are surveyed, reported and split by size.
 use super::*;
+use troupe_types::pd::StoreStats;
+use troupe_types::range_change::growth::allowed_bytes;
 
 fn wrote(bytes: u64, rows: u64) -> Activity {
     let written = Written { bytes, rows, deleted_ranges: 0 };
@@ -242,4 +244,17 @@ fn the_first_surveys_of_very_many_leaders_are_spread_out() {
     rig.surveys.clear();
     rig.idle(1);
     assert_eq!(FIRST_SURVEY_GAP * u32::try_from(rig.surveys.len()).unwrap(), TICK);
+}
+
+#[test]
+fn limits_from_the_default_upwards_grow_with_the_largest_store() {
+    let grown = |mib: u64, regions, used_gib: u64| {
+        let store = StoreStats { capacity_bytes: used_gib << 30, regions, ..StoreStats::default() };
+        let allowed = allowed_bytes([StoreStats::default(), store].iter());
+        SplitOptions { bytes: mib << 20, ..OPTIONS }.grown(allowed).bytes >> 20
+    };
+    let by_size = [0, 511, 512, 3000, 4096, 100_000].map(|gib| grown(256, 5000, gib));
+    assert_eq!(by_size, [256, 256, 512, 2048, 4096, 4096]);
+    assert_eq!([16, 1000, 8192].map(|mib| grown(mib, 5000, 9000)), [16, 4000, 8192]);
+    assert_eq!(grown(256, 100, 9000), 256, "other programs have filled the disk");
 }

@@ -5,7 +5,7 @@ use crate::store::{StoreMessage, chores};
 use std::sync::atomic::Ordering::Relaxed;
 use troupe_runtime::cell::Cx;
 use troupe_runtime::env::essential;
-use troupe_storage::engine::{Collected, DROPPED_RANGES};
+use troupe_storage::engine::{BLOB_GARBAGE, Collected, DROPPED_RANGES};
 use troupe_types::Moment;
 use troupe_types::pd::{PdReply, PdRequest};
 use troupe_types::txn::gc::GcState;
@@ -52,7 +52,7 @@ impl Store {
             .health
             .load()
             .iter()
-            .any(|(name, count)| *name == DROPPED_RANGES && *count > 0)
+            .any(|(name, count)| [DROPPED_RANGES, BLOB_GARBAGE].contains(name) && *count > 0)
         {
             self.collector.request();
         }

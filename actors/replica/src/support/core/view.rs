@@ -132,12 +132,14 @@ impl SupportView {
         self.is_connected(store) && self.supporters.get(&store).is_none_or(|it| !it.is_stalled)
     }
 
-    /// Returns whether `store` has stopped answering or asking.
+    /// Returns whether `store` has stopped answering, or has lost its support through a fault. A Store that
+    /// is still waiting for its first replica of a shared Region does not ask for support, and is not silent.
     #[must_use]
     pub fn is_silent(&self, store: StoreId) -> bool {
+        let is_faulty = !self.is_usable(store) || self.sick.contains(&store);
         self.supporters
             .get(&store)
-            .is_some_and(|it| !it.is_heard || self.promise_to(store).is_missed)
+            .is_some_and(|it| !it.is_heard || is_faulty && self.promise_to(store).is_missed)
     }
 
     /// Returns whether `store` is usable, healthy and has space, as far as is known.

@@ -52,14 +52,17 @@ impl Riders {
     }
 }
 
+fn is_commit(command: &TxnCommand) -> bool {
+    use TxnCommand::{Commit, CommitKeys, ResolveKeys};
+    matches!(command, Commit { .. } | ResolveKeys { .. } | CommitKeys(_))
+}
+
 impl<W> SchedulerCore<W> {
     /// Makes command `id`, which holds its latches, a rider if it should wait. Returns whether it did.
     pub(super) fn try_ride(&mut self, id: CommandId, task: &Task<W>) -> bool {
-        let (TxnCommand::Commit { keys, .. } | TxnCommand::ResolveKeys { keys, .. }) =
-            &*task.command
-        else {
+        if !is_commit(&task.command) {
             return false;
-        };
+        }
         let (region, now, wait) = (task.target.region, self.now, self.options.commit_wait);
         let stop = self.riders.stops.get_mut(&region);
         let Some(stop) = stop.filter(|_| task.hints.is_background) else { return false };
@@ -67,6 +70,7 @@ impl<W> SchedulerCore<W> {
             stop.commits_to_skip -= 1;
             return false;
         }
+        let keys = task.command.keys();
         let is_within = |at: Option<Moment>, span| at.is_some_and(|at| now.since(at) < span);
         let should_wait = is_within(stop.prewrites[0], 2 * wait)
             && is_within(self.riders.last_out_of_order, CONCURRENCY_WINDOW)
@@ -88,9 +92,8 @@ impl<W> SchedulerCore<W> {
         let region = task.target.region;
         match &*task.command {
             TxnCommand::Prewrite(prewrite) => self.note_prewrite(region, prewrite.start_ts),
-            TxnCommand::Commit { .. }
-            | TxnCommand::ResolveKeys { .. }
-            | TxnCommand::Rollback { .. } => {}
+            TxnCommand::Rollback { .. } => {}
+            command if is_commit(command) => {}
             _ => return,
         }
         self.start_riders(region);

@@ -95,7 +95,10 @@ impl RocksEngine {
             let (tables, all) = (Table::all_of(cf, &files), versions_in(cf));
             bytes += self.file_bytes(cf, &all.start, &all.end);
             let spans = spans::divide(&tables, MIN_SPAN_BYTES);
-            let deleted = spans.iter().filter(|it| it.bytes >= MIB && it.has_many_tombstones());
+            let deleted = spans.iter().filter(|it| it.has_tombstones()).filter(|it| {
+                let blob_bytes = self.max_blob_bytes(cf, &it.range.start, end_of(&it.range));
+                it.bytes + blob_bytes >= MIB && it.has_many_tombstones(blob_bytes)
+            });
             steps.extend(deleted.map(|span| (Step::Purge, cf, span.range.clone())));
 
             let ranges = spans.into_iter().map(|span| span.range).collect();
@@ -147,7 +150,7 @@ impl RocksEngine {
         safe_point: Timestamp,
     ) -> Result<(), StorageError> {
         let (start, end) = (&range.start[..], end_of(range));
-        if !self.has_plenty_of_space() && !self.has_space_to_compact(cf, start, end)? {
+        if !self.has_space_to_compact(cf, start, end)? {
             self.garbage.schedule(cf, range, Revisit::at(later(safe_point, 1)));
             return Ok(());
         }
@@ -165,13 +168,6 @@ impl RocksEngine {
         self.db.compact_range_cf_opt(self.cf(cf), Some(start), Some(end), &options);
         is_merging.store(false, Ordering::Relaxed);
         Ok(())
-    }
-
-    /// A compaction temporarily needs as much space as the files it replaces.
-    fn has_space_to_compact(&self, cf: Cf, start: &[u8], end: &[u8]) -> Result<bool, StorageError> {
-        let tables = Table::all_of(cf, &self.list_files()?);
-        let inputs = tables.iter().filter(|it| *it.first <= *end && *it.last >= *start);
-        self.fits_compaction(inputs.map(|table| table.bytes).sum())
     }
 }
 

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use std::ops::ControlFlow;
 use troupe_types::{KeyRange, Timestamp};
 
-/// Half a block, so that a probe usually reads one block of each level.
+/// A probe usually reads one or two blocks of each level.
 const PROBE_BYTES: u64 = 8 << 10;
 /// A span is sampled again once one in this many of its records is new.
 const RESAMPLE_RATIO: u64 = 16;

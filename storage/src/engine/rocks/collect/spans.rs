@@ -35,8 +35,14 @@ impl Span {
         Self { range, bytes: 0, rows: 0, tombstones: 0 }
     }
 
-    pub(super) fn has_many_tombstones(&self) -> bool {
-        self.tombstones * ROWS_PER_TOMBSTONE > self.rows
+    pub(super) fn has_tombstones(&self) -> bool {
+        self.tombstones > 0
+    }
+
+    /// A compaction frees the `blob_bytes` of deleted rows too, but does not rewrite those of the others.
+    pub(super) fn has_many_tombstones(&self, blob_bytes: u64) -> bool {
+        let weight = 1 + blob_bytes / self.bytes.max(1);
+        self.tombstones.saturating_mul(weight * ROWS_PER_TOMBSTONE) > self.rows
     }
 }
 

@@ -34,7 +34,7 @@ fn versions(snapshot: &dyn KvSnapshot, number: u64, newest: u64) -> Result<Vec<u
     Ok(found)
 }
 
-pub(super) fn count(metric: PerfMetric, work: impl FnOnce()) -> u64 {
+pub(in crate::engine::rocks) fn count(metric: PerfMetric, work: impl FnOnce()) -> u64 {
     rocksdb::perf::set_perf_stats(PerfStatsLevel::EnableCount);
     let mut perf = PerfContext::default();
     perf.reset();

@@ -1,29 +1,12 @@
 // Records the oldest and newest timestamp in each file of commit records, and scans only the files
 // that may have records of a given time. `../times.rs` is the Rust side.
 #include <algorithm>
-#include <charconv>
-#include <cstdint>
 #include <memory>
-#include <optional>
-#include <string>
 
-#include "rocksdb/db.h"
-#include "rocksdb/snapshot.h"
-#include "rocksdb/table_properties.h"
+#include "../binding.h"
 
 using namespace rocksdb;
-
-// As in RocksDB's `db/c.cc`, up to the fields that are used here.
-struct rocksdb_t {
-    DB* rep;
-};
-struct rocksdb_options_t {
-    Options rep;
-};
-struct rocksdb_column_family_handle_t {
-    ColumnFamilyHandle* rep;
-    bool immortal;
-};
+using namespace troupe;
 
 // Must match `Scan` in `../times.rs`.
 struct TimedScan {
@@ -75,27 +58,6 @@ class TimesCollectorFactory : public TablePropertiesCollectorFactory {
   public:
     const char* Name() const override { return "troupe.times"; }
     TablePropertiesCollector* CreateTablePropertiesCollector(Context) override { return new TimesCollector; }
-};
-
-std::optional<uint64_t> Number(const TableProperties& table, const char* name) {
-    const auto found = table.user_collected_properties.find(name);
-    if (found == table.user_collected_properties.end()) return std::nullopt;
-    const std::string& text = found->second;
-    uint64_t number = 0;
-    const auto parsed = std::from_chars(text.data(), text.data() + text.size(), number);
-    return parsed.ec == std::errc() ? std::optional(number) : std::nullopt;
-}
-
-// The binding hides its snapshot, which the caller keeps open. An iterator asks only for the number.
-class OpenSnapshot : public Snapshot {
-  public:
-    explicit OpenSnapshot(SequenceNumber sequence) : sequence_(sequence) {}
-    SequenceNumber GetSequenceNumber() const override { return sequence_; }
-    int64_t GetUnixTime() const override { return 0; }
-    uint64_t GetTimestamp() const override { return 0; }
-
-  private:
-    const SequenceNumber sequence_;
 };
 
 }  // namespace

@@ -1,6 +1,9 @@
 //! What a whole Store tells PD about a Region's size and load.
 use super::*;
-use troupe_types::pd::{OperatorRequest, RegionReport};
+use crate::split_check::SplitOptions;
+use troupe_types::pd::{
+    OperatorRequest, RegionReport, StoreInfo, StoreState, StoreStats, StoreView,
+};
 use troupe_types::range_change::SplitCause;
 
 async fn commit(world: &World, names: &[String]) {
@@ -60,5 +63,36 @@ fn load_is_reported_as_it_comes_and_goes_also_by_a_restarted_replica() {
         let is_busy = |it: &RegionReport| it.load.reads == 200 && it.load.bytes > 0;
         until_reported(&world, "the load", |it| is_busy(it) && it.approximate_keys == 10).await;
         until_reported(&world, "the end of the load", |report| report.load.reads < 100).await;
+    });
+}
+
+fn store_view(id: u64, regions: u64, used_gib: u64) -> StoreView {
+    let (id, node, state) = (troupe_types::StoreId(id), troupe_types::NodeId(id), StoreState::Up);
+    let info = StoreInfo { id, node, identity: 1, state, labels: Vec::new(), bootstrapped: true };
+    let stats = StoreStats { capacity_bytes: used_gib << 30, regions, ..StoreStats::default() };
+    StoreView { info, stats, silent_ms: Some(0) }
+}
+
+#[test]
+fn regions_grow_with_the_largest_store_once_pd_knows_it() {
+    run(|env| async {
+        let world = World::with_real_commands(env).await;
+        let limits = SplitOptions { bytes: 256 << 20, keys: SPLIT_KEYS, ..SplitOptions::NEVER };
+        world.store.split_check.configure(limits);
+        let me = world.store.id.get();
+        commit(&world, &names(0..SPLIT_KEYS + 100)).await;
+        for stores in
+            [vec![store_view(me, 0, 0)], vec![store_view(me, 1, 0), store_view(9, 900, 600)]]
+        {
+            *world.pd.stores.lock().unwrap() = stores;
+            tokio::time::sleep(Duration::from_secs(10)).await;
+            assert_eq!(*world.pd.operators.lock().unwrap(), []);
+        }
+        world.pd.stores.lock().unwrap().pop();
+        commit(&world, &names(SPLIT_KEYS + 100..2 * SPLIT_KEYS + 100)).await;
+        tokio::time::sleep(Duration::from_secs(30)).await;
+        let (_, request) = world.pd.operators.lock().unwrap().remove(0);
+        let OperatorRequest::Split { cause, .. } = request else { panic!("{request:?}") };
+        assert_eq!(cause, SplitCause::Keys { keys: 2 * SPLIT_KEYS + 100, limit: 2 * SPLIT_KEYS });
     });
 }
