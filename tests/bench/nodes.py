@@ -29,6 +29,7 @@ SETTINGS = [
     "raft.max-entry-bytes=32MiB",
     "schedule.snapshot-interval=0s",
     "schedule.snapshots-per-store=64",
+    "schedule.transfers-per-store=128",
     "schedule.cooldown=10s",
     "snapshot.concurrent-send=128",
     "snapshot.concurrent-receive=64",
@@ -108,7 +109,8 @@ class Run:
         self.options, self.folder, self.stack = options, folder, stack
         self.nodes: list[Member] = []
         founding = ["--set=cluster.bootstrap-stores=3", f"--set=cluster.bootstrap-regions={options.regions // 2}"]
-        first = Member(options.troupe, folder, 0, *founding)
+        self.settings = [f"--set={it}" for it in options.set]
+        first = Member(options.troupe, folder, 0, *founding, *self.settings)
         # It takes no write until the other two have joined.
         founder = threading.Thread(target=self.add, args=(first,))
         founder.start()
@@ -122,7 +124,8 @@ class Run:
         self.nodes.append(node.start())
 
     def join(self, seed: Member, numbers: range) -> None:
-        new = [Member(self.options.troupe, self.folder, it, f"--join=127.0.0.1:{seed.port}") for it in numbers]
+        arguments = f"--join=127.0.0.1:{seed.port}", *self.settings
+        new = [Member(self.options.troupe, self.folder, it, *arguments) for it in numbers]
         threads = [threading.Thread(target=self.add, args=(node,)) for node in new]
         for thread in threads:
             thread.start()
@@ -199,6 +202,7 @@ def main() -> None:
     parser.add_argument("--regions", type=int, default=20_000)
     parser.add_argument("--seconds", type=int, default=30, help="the length of each measurement")
     parser.add_argument("--patience", type=int, default=7200, help="the seconds that each step may take")
+    parser.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", help="a setting for every node")
     options = parser.parse_args()
     if options.sizes != sorted(options.sizes) or any(size <= 0 or size % len(ZONES) for size in options.sizes):
         parser.error("--sizes must be ascending multiples of 3")

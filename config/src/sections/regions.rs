@@ -8,7 +8,7 @@ section! {
     RegionsConfig as "regions" {
         /// A Region that holds more data than this is split. Counts uncompressed keys and values,
         /// including old versions. At least 4KiB. From the default upwards, this limit and `split-keys` grow with
-        /// the largest Store, to a thousandth of its used disk space and at most 4GiB.
+        /// the largest Store, to a thousandth of what is used of its disk, and at most 4GiB.
         split_size: ByteSize = ByteSize::mib(256),
         /// A Region that holds more keys than this is split. At least 10.
         split_keys: u64 = 2_560_000,

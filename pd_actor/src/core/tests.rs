@@ -1,6 +1,7 @@
 //! Tests PD's core on an in-memory system Region. Each `Bench` is a node; nodes share the `Rows`.
 mod access;
 mod auto_merge;
+mod balance;
 mod bootstrap;
 mod boundaries;
 mod catalog;

@@ -422,7 +422,7 @@ impl KvEngine for RocksEngine {
     }
 
     fn approximate_bytes(&self, range: &KeyRange) -> u64 {
-        self.table_bytes(range) + self.likely_blob_bytes(&range.start, end_of(range))
+        self.table_bytes(range) + self.blob_bytes(Cf::Default, &range.start, end_of(range))
     }
 
     fn survey(&self, range: &KeyRange) -> Result<Survey, StorageError> {

@@ -2,7 +2,7 @@
 //!
 //! A table file then holds only a short reference to each. RocksDB removes a blob file once compactions
 //! have dropped all references to it. Its estimates of sizes ignore blobs, so each table file records
-//! how much it refers to.
+//! how much it refers to up to some of its keys.
 //!
 //! | file | subject |
 //! |---|---|
@@ -11,7 +11,6 @@
 //! | `salvage.rs` | repairing a database that has some |
 use super::super::survey::Tally;
 use super::snapshot::OwnedSnapshot;
-use super::survey::scale;
 use super::view::View;
 use super::{Cf, RocksEngine, end_of};
 use crate::engine::{KvSnapshot, Modify, WriteBatch};
@@ -46,14 +45,6 @@ const SAMPLES_PER_STRIDE: u64 = 32;
 
 const LIVE_BYTES: &CStr = c"rocksdb.live-blob-file-size";
 const GARBAGE_BYTES: &CStr = c"rocksdb.live-blob-file-garbage-size";
-
-/// The table files that overlap a range: what they refer to, and their own size.
-#[derive(Clone, Copy, Debug, Default)]
-#[repr(C)]
-struct Nearby {
-    blob_bytes: u64,
-    table_bytes: u64,
-}
 
 #[derive(Clone, Copy, Debug)]
 #[repr(C)]
@@ -115,6 +106,11 @@ impl Blobs {
         recent >= threshold && cfg!(not(foreign_rocksdb))
     }
 
+    /// Counts as many large values as start blob files.
+    fn want(&self) {
+        self.recent_bytes.fetch_max(START_BYTES, Relaxed);
+    }
+
     pub(super) fn expect_files(&self) {
         self.may_exist.store(true, Relaxed);
     }
@@ -163,35 +159,22 @@ impl RocksEngine {
         value.map(Option::unwrap_or_default).map_err(StorageError::engine)
     }
 
-    fn nearby(&self, start: &[u8], end: &[u8]) -> Nearby {
-        match self.blobs.may_exist.load(Relaxed) && start < end {
-            true => native::near(&self.db, start, end),
-            false => Nearby::default(),
-        }
+    /// Estimates what the rows of `cf` from `start` to `end` have in blob files, including deleted rows. That
+    /// is exact for the table files within the range, and off by about a MiB for each that it cuts.
+    pub(super) fn blob_bytes(&self, cf: Cf, start: &[u8], end: &[u8]) -> u64 {
+        let may_have_some = cf == Cf::Default && self.blobs.may_exist.load(Relaxed) && start < end;
+        if may_have_some { native::blob_bytes(&self.db, start, end) } else { 0 }
     }
 
-    /// Returns the most that the rows of `cf` from `start` to `end` can have in blob files.
-    pub(super) fn max_blob_bytes(&self, cf: Cf, start: &[u8], end: &[u8]) -> u64 {
-        if cf == Cf::Default { self.nearby(start, end).blob_bytes } else { 0 }
+    /// Like [`RocksEngine::file_bytes`], including blob files.
+    pub(super) fn stored_bytes(&self, cf: Cf, start: &[u8], end: &[u8]) -> u64 {
+        self.file_bytes(cf, start, end) + self.blob_bytes(cf, start, end)
     }
 
-    /// Estimates what the values from `start` to `end` have in blob files, as if they were like their neighbours.
-    pub(super) fn likely_blob_bytes(&self, start: &[u8], end: &[u8]) -> u64 {
-        /// Distances are multiples of a block, and half a block holds dozens of references.
-        const ROUNDING: u64 = 2 << 10;
-        match self.nearby(start, end) {
-            Nearby { blob_bytes: 0, .. } => 0,
-            Nearby { blob_bytes, table_bytes } => {
-                let distance = self.file_bytes(Cf::Default, start, end) + ROUNDING;
-                scale(blob_bytes, distance, table_bytes.max(distance))
-            }
-        }
-    }
-
-    /// Returns whether distances in table files may misjudge `rows` by more than a sixteenth.
+    /// Returns whether distances in table files misjudge `rows` by more than a sixteenth.
     pub(super) fn hides_blobs(&self, cf: Cf, rows: &KeyRange) -> bool {
         let (start, end) = (&rows.start, end_of(rows));
-        let blob_bytes = self.max_blob_bytes(cf, start, end);
+        let blob_bytes = self.blob_bytes(cf, start, end);
         blob_bytes > 0 && blob_bytes > self.file_bytes(cf, start, end) / 16
     }
 

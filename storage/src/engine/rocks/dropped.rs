@@ -91,9 +91,7 @@ impl RocksEngine {
     }
 
     fn group_notes(&self, mut notes: Vec<Note>) -> Vec<Group> {
-        let sizes = |from: &[u8], to: &[u8]| {
-            FAMILIES.map(|cf| self.file_bytes(cf, from, to) + self.max_blob_bytes(cf, from, to))
-        };
+        let sizes = |from: &[u8], to: &[u8]| FAMILIES.map(|cf| self.stored_bytes(cf, from, to));
         let total = |bytes: [u64; 2]| bytes[0] + bytes[1];
         notes.sort_by(|a, b| a.rows.cmp(&b.rows));
         let mut groups: Vec<Group> = Vec::new();

@@ -4,6 +4,7 @@ use super::super::{Cf, ExportedFile, KvEngine, KvSnapshot, Modify, WriteBatch};
 use super::{RocksEngine, end_of};
 use crate::encryption::Encryption;
 use crate::error::StorageError;
+use crate::region_state::dropped_row;
 use rocksdb::{
     CompactOptions, ErrorKind, IngestExternalFileOptions, Options, SstFileWriter, properties,
 };
@@ -185,31 +186,21 @@ fn clear(
     // There is no WAL, so flush to make the deletion and `changes` durable. This also empties the
     // memtables; otherwise an overlapping ingestion would flush them while blocking all writers.
     engine.flush()?;
+    // Only a compaction tells RocksDB which blobs have become garbage.
+    let has_blobs = |cf, range: &KeyRange| engine.blob_bytes(cf, &range.start, end_of(range)) > 0;
+    let notes = ranges.iter().filter(|range| has_blobs(Cf::Default, range)).map(dropped_row);
+    engine.write_once(&WriteBatch { changes: notes.collect() })?;
     if has_older_views(engine, cleared_at)? {
         return Ok(());
     }
     for range in ranges {
-        free_files(engine, range, cfs)?;
+        // The history of raw keys has other bounds. It is short-lived, so leave its files to compaction.
+        let is_droppable = |cf: &Cf| cf.rows(range) == *range && !has_blobs(*cf, range);
+        drop_whole_files(engine, &Vec::from_iter(cfs.iter().copied().filter(is_droppable)), range)?;
         let changes: Vec<_> = tombstones(&used_families(engine, range)?, range).collect();
         if !changes.is_empty() {
             engine.write_once(&WriteBatch { changes })?;
             engine.flush()?;
-        }
-    }
-    Ok(())
-}
-
-/// Frees what it cheaply can of a deleted `range`.
-fn free_files(engine: &RocksEngine, range: &KeyRange, cfs: &[Cf]) -> Result<(), StorageError> {
-    // The history of raw keys has other bounds. It is short-lived, so leave its files to compaction.
-    let same_bounds = cfs.iter().copied().filter(|cf| cf.rows(range) == *range);
-    // Only a compaction tells RocksDB which blobs have become garbage.
-    let (with_blobs, others): (Vec<Cf>, Vec<Cf>) =
-        same_bounds.partition(|cf| engine.max_blob_bytes(*cf, &range.start, end_of(range)) > 0);
-    drop_whole_files(engine, &others, range)?;
-    for cf in with_blobs {
-        if engine.has_space_to_compact(cf, &range.start, end_of(range))? {
-            compact(engine, cf, range);
         }
     }
     Ok(())

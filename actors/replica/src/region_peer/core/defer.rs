@@ -5,7 +5,7 @@
 //! nobody waits for. Such a message is handled with the next one that matters, or with the next tick.
 //!
 //! Every flush decides anew. Safety does not depend on it: to the core, the message has merely been slow.
-//! It waits for half an election timeout at most, because no [doze](super::doze) lasts longer.
+//! A [doze](super::doze) puts that tick off for half an election timeout at most.
 use super::{Input, RegionCore};
 use raft::ProgressState;
 use raft::eraftpb::MessageType;

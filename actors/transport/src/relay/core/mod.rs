@@ -23,6 +23,9 @@ pub const TICK: Duration = Duration::from_millis(250);
 pub const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause between the probes of a healthy link.
 const ROUTINE_INTERVAL: Duration = Duration::from_millis(500);
+/// With more links than this, the pause grows, so that the number of probes does not. A link that fails
+/// is doubted by its users, and then probed at once.
+const ROUTINE_LINKS: u32 = 8;
 /// The most trials at a time. A tick probes at most as many relayed nodes, and as many others.
 const BUDGET: usize = 16;
 /// One round trip would miss most losses, so a probe of a link in doubt makes several. These are the
@@ -83,7 +86,8 @@ impl PathCore {
         }
         let relays = self.relays();
         self.begin_trials(now, relays.first().map(|(distance, _)| *distance));
-        let mut probes = Vec::new();
+        let links = u32::try_from(self.peers.len()).unwrap_or(u32::MAX).max(ROUTINE_LINKS);
+        let (mut probes, pause) = (Vec::new(), ROUTINE_INTERVAL * links / ROUTINE_LINKS);
         for to in self.due(now) {
             let Some(peer) = self.peers.get_mut(&to) else { continue };
             peer.recruit(2 * relays.len(), |turn| {
@@ -95,7 +99,9 @@ impl PathCore {
                 Some(relays[place].1).filter(|relay| *relay != to && is_inside(*relay))
             });
             let is_routine = peer.via().is_none() && !peer.is_on_trial();
-            peer.next_probe = if is_routine { now.after(ROUTINE_INTERVAL) } else { now };
+            // A distance takes several probes, and a node that has just started needs it soon.
+            let pause = if peer.round_trip().is_some() { pause } else { ROUTINE_INTERVAL };
+            peer.next_probe = if is_routine { now.after(pause) } else { now };
             let trips = if is_routine && !doubted.contains(&to) { 1 } else { TRIPS.0 };
             for way in peer.ways() {
                 way.on_sent(now);

@@ -226,6 +226,19 @@ fn the_only_relay_is_found_among_many_nodes() {
 }
 
 #[test]
+fn routine_probes_do_not_grow_with_the_nodes() {
+    for nodes in [9, 30, 100] {
+        let mut model = Model::new(nodes, 0);
+        model.run(8, lan(Up(1)));
+        assert_eq!(model.core.round_trips().count() as u64, nodes - 1);
+        model.run(12, lan(Up(1)));
+        let before = model.probes;
+        model.run(50, lan(Up(1)));
+        assert!((14..=17).contains(&((model.probes - before) / 50)), "{nodes} nodes");
+    }
+}
+
+#[test]
 fn a_thousand_nodes_cost_a_bounded_number_of_probes() {
     let mut model = Model::new(1_000, 0);
     assert_eq!(model.run(20, lan(Up(1))), []);
@@ -243,7 +256,8 @@ fn a_node_watches_few_nodes_besides_those_that_it_connects_to() {
     let mut model = Model::new(1_000, 0);
     model.doubted.clear();
     model.run(10, lan(Up(1)));
-    assert_eq!(model.probes, 20 * MIN_WATCHED);
+    assert_eq!(model.core.round_trips().count(), MIN_WATCHED);
+    assert!(model.probes <= 20 * MIN_WATCHED, "{}", model.probes);
 }
 
 #[test]

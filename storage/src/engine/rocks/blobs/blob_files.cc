@@ -1,5 +1,9 @@
 // What RocksDB's binding lacks for blob files. `native.rs` is the Rust side.
+#include <algorithm>
+#include <bit>
+#include <cstring>
 #include <memory>
+#include <ranges>
 #include <string_view>
 
 #include "../binding.h"
@@ -13,9 +17,6 @@ struct Span {
     const char* data;
     size_t size;
 };
-struct Nearby {
-    uint64_t blob_bytes, table_bytes;
-};
 struct BlobFile {
     uint64_t number, bytes, garbage;
 };
@@ -23,7 +24,20 @@ enum class Step : uint8_t { Next, Read };
 
 namespace {
 
-constexpr const char* BLOB_BYTES = "troupe.blob-bytes";
+// A table file has a mark at its first and last reference, and at some in between. One property holds
+// their keys, and the other their `Mark`s, in little-endian order.
+constexpr const char* MARKS = "troupe.blob-marks";
+constexpr const char* MARKED_KEYS = "troupe.blob-mark-keys";
+static_assert(std::endian::native == std::endian::little);
+
+struct Mark {
+    uint64_t key_end;
+    // The size of the blobs up to and including this key.
+    uint64_t bytes;
+};
+
+// Marks stay in memory, so long keys get fewer.
+uint64_t MarkDistance(size_t key_size) { return std::max<uint64_t>(64, key_size) << 14; }
 
 Slice SliceOf(Span span) { return {span.data, span.size}; }
 Span SpanOf(const Slice& slice) { return {slice.data(), slice.size()}; }
@@ -43,25 +57,54 @@ class BlobCollector : public TablePropertiesCollector {
   public:
     const char* Name() const override { return "troupe.blobs"; }
 
-    Status AddUserKey(const Slice&, const Slice& value, EntryType type, SequenceNumber, uint64_t) override {
+    Status AddUserKey(const Slice& key, const Slice& value, EntryType type, SequenceNumber, uint64_t) override {
         if (type != kEntryBlobIndex) return Status::OK();
         // A reference is its kind, the file's number, an offset and the size.
         std::string_view reference = value.ToStringView();
         for (int skipped = 0; skipped < 3; ++skipped) TakeVarint(reference);
         bytes_ += TakeVarint(reference);
+        last_key_.assign(key.data(), key.size());
+        if (marks_.empty() || bytes_ - marked_bytes_ >= MarkDistance(key.size())) AddMark();
         return Status::OK();
     }
 
     Status Finish(UserCollectedProperties* properties) override {
-        properties->merge(GetReadableProperties());
+        if (bytes_ > marked_bytes_) AddMark();
+        if (!marks_.empty()) properties->insert({{MARKS, marks_}, {MARKED_KEYS, keys_}});
         return Status::OK();
     }
 
-    UserCollectedProperties GetReadableProperties() const override { return {{BLOB_BYTES, std::to_string(bytes_)}}; }
+    UserCollectedProperties GetReadableProperties() const override { return {}; }
 
   private:
-    uint64_t bytes_ = 0;
+    void AddMark() {
+        keys_ += last_key_;
+        const Mark mark{keys_.size(), marked_bytes_ = bytes_};
+        marks_.append(reinterpret_cast<const char*>(&mark), sizeof mark);
+    }
+
+    uint64_t bytes_ = 0, marked_bytes_ = 0;
+    std::string last_key_, keys_, marks_;
 };
+
+// Returns the size of the blobs that `table` refers to, up to its last mark before `key`.
+uint64_t BytesBefore(const TableProperties& table, std::string_view key) {
+    const auto& all = table.user_collected_properties;
+    const auto marks = all.find(MARKS), keys = all.find(MARKED_KEYS);
+    if (marks == all.end() || keys == all.end()) return 0;
+    // Marks count from 1.
+    const auto mark = [&](size_t number) {
+        Mark found{};
+        if (number > 0) std::memcpy(&found, marks->second.data() + (number - 1) * sizeof found, sizeof found);
+        return found;
+    };
+    const auto is_before = [&](size_t number) {
+        const uint64_t start = mark(number - 1).key_end;
+        return std::string_view(keys->second).substr(start, mark(number).key_end - start) < key;
+    };
+    const auto numbers = std::views::iota(size_t{1}, marks->second.size() / sizeof(Mark) + 1);
+    return mark(std::ranges::partition_point(numbers, is_before) - numbers.begin()).bytes;
+}
 
 class BlobCollectorFactory : public TablePropertiesCollectorFactory {
   public:
@@ -76,16 +119,15 @@ extern "C" void troupe_record_blob_bytes(rocksdb_options_t* options) {
 }
 
 // A file that cannot be read is left out. Whoever needs its rows will report that.
-extern "C" Nearby troupe_blobs_near(rocksdb_t* db, rocksdb_column_family_handle_t* family, Span start, Span end) {
+extern "C" uint64_t troupe_blob_bytes(rocksdb_t* db, rocksdb_column_family_handle_t* family, Span start, Span end) {
     const Range range(SliceOf(start), SliceOf(end));
     TablePropertiesCollection tables;
     db->rep->GetPropertiesOfTablesInRange(family->rep, &range, 1, &tables).PermitUncheckedError();
-    Nearby nearby{};
+    uint64_t bytes = 0;
     for (const auto& [name, table] : tables) {
-        nearby.blob_bytes += Number(*table, BLOB_BYTES).value_or(0);
-        nearby.table_bytes += table->data_size;
+        bytes += BytesBefore(*table, range.limit.ToStringView()) - BytesBefore(*table, range.start.ToStringView());
     }
-    return nearby;
+    return bytes;
 }
 
 // Returns false if reading failed.

@@ -2,8 +2,10 @@
 //!
 //! RocksDB can empty only the oldest files. Left to itself, it would do that in every compaction, however
 //! little garbage they have, and so write more than it would without blob files.
-use super::super::RocksEngine;
 use super::super::options::LEVEL_BASE_BYTES;
+use super::super::reclaim::Table;
+use super::super::stalls::{Levels, largest_compaction};
+use super::super::{Cf, RocksEngine};
 use super::{BlobFile, Listing, native};
 use crate::error::StorageError;
 use rocksdb::properties::LIVE_SST_FILES_SIZE;
@@ -70,13 +72,21 @@ impl RocksEngine {
     fn empty_oldest(&self, Listing { files, tables }: &Listing) -> Result<bool, StorageError> {
         let table_bytes: u64 = tables.iter().map(|it| it.bytes).sum();
         let bytes = MIN_BATCH_BYTES.max(BATCH_TO_TABLES * table_bytes);
-        let batch = batch_of(files, bytes, self.free_bytes() / 4);
+        let mut levels = Levels::new();
+        for table in Table::all_of(Cf::Default, &self.list_files()?) {
+            *levels.entry((String::new(), table.level)).or_default() += table.bytes;
+        }
+        let compacted = largest_compaction(&levels);
+        let spare = self.free_bytes().saturating_sub(compacted + self.options.memtable_bytes());
+        let batch = batch_of(files, bytes, spare / 2);
         let Some(newest) = batch.last() else { return Ok(false) };
         let live: u64 = batch.iter().map(|it| it.bytes - it.garbage).sum();
-        let compacted = self.value_property(LIVE_SST_FILES_SIZE)?.min(2 * LEVEL_BASE_BYTES);
         if !self.fits_compaction(live + compacted)? {
             return Ok(false);
         }
+        // The values would otherwise move into table files, which each later batch rewrites.
+        self.blobs.want();
+        self.adapt_layout()?;
         // A compaction may take other table files along, so the next one is looked up anew.
         let (mut rewritten, mut last) = (0, None);
         while rewritten < LEVEL_BASE_BYTES {

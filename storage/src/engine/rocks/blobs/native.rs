@@ -2,7 +2,7 @@
 #![allow(unsafe_code, reason = "the binding knows too little of blob files")]
 use super::super::handle;
 use super::super::snapshot::OwnedSnapshot;
-use super::{BlobFile, Listing, Nearby, Referrer, Step, VisitSize};
+use super::{BlobFile, Listing, Referrer, Step, VisitSize};
 use crate::engine::Cf;
 use librocksdb_sys::{rocksdb_column_family_handle_t as Family, rocksdb_options_t, rocksdb_t};
 use rocksdb::{AsColumnFamilyRef, AsRawPtr, DB, Options};
@@ -28,8 +28,7 @@ impl Span {
 
 unsafe extern "C-unwind" {
     fn troupe_record_blob_bytes(options: *mut rocksdb_options_t);
-    fn troupe_blobs_near(db: *mut rocksdb_t, family: *mut Family, start: Span, end: Span)
-    -> Nearby;
+    fn troupe_blob_bytes(db: *mut rocksdb_t, family: *mut Family, start: Span, end: Span) -> u64;
     fn troupe_scan_lazily(
         db: *mut rocksdb_t,
         family: *mut Family,
@@ -53,15 +52,15 @@ fn family(db: &DB) -> *mut Family {
     handle(db, Cf::Default).inner()
 }
 
-/// Makes each new table file record the size of the blobs that it refers to.
+/// Makes each new table file record where it refers to how many bytes of blobs.
 pub(super) fn record_sizes(options: &mut Options) {
     // SAFETY: the pointer is valid, and nothing else uses the options.
     unsafe { troupe_record_blob_bytes(options.as_raw_ptr()) }
 }
 
-pub(super) fn near(db: &DB, start: &[u8], end: &[u8]) -> Nearby {
+pub(super) fn blob_bytes(db: &DB, start: &[u8], end: &[u8]) -> u64 {
     // SAFETY: here and below, both sides declare the same types, and all pointers outlive the call.
-    unsafe { troupe_blobs_near(db.as_raw_ptr(), family(db), Span::of(start), Span::of(end)) }
+    unsafe { troupe_blob_bytes(db.as_raw_ptr(), family(db), Span::of(start), Span::of(end)) }
 }
 
 /// Returns `false` if reading failed.
@@ -81,7 +80,7 @@ pub(super) fn scan_sizes(
     }
     let (db, sequence) = (snapshot.db(), snapshot.get().sequence_number());
     let (start, end, visitor) = (Span::of(start), Span::of(end), (&raw mut visitor).cast());
-    // SAFETY: see `near`.
+    // SAFETY: see `blob_bytes`.
     unsafe { troupe_scan_lazily(db.as_raw_ptr(), family(db), sequence, start, end, visitor, visit) }
 }
 
@@ -101,7 +100,7 @@ pub(super) fn list(db: &DB) -> Listing {
         listing.tables.push(Referrer { oldest_file, first, bytes });
     }
     let mut listing = Listing::default();
-    // SAFETY: see `near`.
+    // SAFETY: see `blob_bytes`.
     unsafe {
         troupe_list_blobs(
             db.as_raw_ptr(),
@@ -117,6 +116,6 @@ pub(super) fn list(db: &DB) -> Listing {
 /// Compacts the table files that span `key`, and moves their values out of the oldest `share` of the
 /// blob files. Returns `false` if that failed.
 pub(super) fn move_blobs(db: &DB, key: &[u8], share: f64) -> bool {
-    // SAFETY: see `near`.
+    // SAFETY: see `blob_bytes`.
     unsafe { troupe_move_blobs(db.as_raw_ptr(), family(db), Span::of(key), share) }
 }

@@ -185,20 +185,29 @@ fn a_survey_counts_values_that_it_does_not_read() {
 }
 
 #[test]
-fn the_size_on_disk_includes_blobs() {
+fn a_range_is_charged_for_its_own_blobs_only() {
     let (rig, _dir) = plain();
-    let bytes = rig.engine.approximate_bytes(&keys(0, KEYS));
-    assert!((LOAD * 3 / 4..LOAD * 5 / 4).contains(&bytes), "{bytes}");
-    assert_eq!(rig.engine.approximate_bytes(&KeyRange::prefix(b"x")), 0);
+    let small = |n| put(Cf::Default, &format!("r00100/{n:05}"), &format!("{:x}", mix(n)).repeat(8));
+    buffered(&rig.engine, (0..20_000).map(small).collect());
+    rig.engine.compact_to_last_level(Cf::Default, &key(0), &key(KEYS));
+    let bytes = |range: KeyRange| rig.engine.approximate_bytes(&range);
+    assert!(bytes(keys(0, 64)).abs_diff(LOAD / 4) < LOAD / 12, "{}", bytes(keys(0, 64)));
+    assert!(bytes(keys(0, KEYS)) >= LOAD && bytes(KeyRange::prefix(b"x")) == 0);
+    let between = KeyRange::prefix(b"r00100/");
+    assert!(bytes(between.clone()) < LOAD / 8 && !rig.engine.hides_blobs(Cf::Default, &between));
 }
 
 #[test]
 fn removed_dropped_and_deleted_values_are_freed() {
-    for way in ["removed", "dropped", "deleted"] {
+    for way in ["removed", "removed under a view", "dropped", "deleted"] {
         let ((mut rig, _dir), most) = (plain(), keys(0, KEYS * 3 / 4));
         rig.engine.compact_to_last_level(Cf::Default, &key(0), &key(KEYS));
         match way {
             "removed" => rig.engine.remove_range(&most, Vec::new()).unwrap(),
+            "removed under a view" => {
+                let _view = rig.engine.snapshot();
+                rig.engine.remove_range(&most, Vec::new()).unwrap();
+            }
             "dropped" => {
                 let tombstone = Modify::DeleteRange(Cf::Default, most.clone());
                 buffered(&rig.engine, vec![tombstone, dropped_row(&most)]);
@@ -222,8 +231,11 @@ fn a_disk_that_is_low_on_space_gets_even_a_little_garbage_back() {
     rig.engine.compact_to_last_level(Cf::Default, &key(0), &key(KEYS));
     rig.collect();
     assert!(rig.blob_bytes() >= LOAD);
+    for _ in 0..4 * FADING {
+        rig.engine.adapt_to_disk().unwrap();
+    }
     while rig.engine.reclaim_space().unwrap() {}
-    assert!(rig.blob_bytes() < LOAD * 9 / 10);
+    assert!((LOAD * 8 / 10..LOAD * 9 / 10).contains(&rig.blob_bytes()), "{}", rig.blob_bytes());
     rig.check();
 }
 

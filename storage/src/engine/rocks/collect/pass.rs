@@ -96,7 +96,7 @@ impl RocksEngine {
             bytes += self.file_bytes(cf, &all.start, &all.end);
             let spans = spans::divide(&tables, MIN_SPAN_BYTES);
             let deleted = spans.iter().filter(|it| it.has_tombstones()).filter(|it| {
-                let blob_bytes = self.max_blob_bytes(cf, &it.range.start, end_of(&it.range));
+                let blob_bytes = self.blob_bytes(cf, &it.range.start, end_of(&it.range));
                 it.bytes + blob_bytes >= MIB && it.has_many_tombstones(blob_bytes)
             });
             steps.extend(deleted.map(|span| (Step::Purge, cf, span.range.clone())));

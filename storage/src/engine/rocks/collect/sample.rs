@@ -69,7 +69,7 @@ impl RocksEngine {
                 return Ok(forecast);
             };
             rest.start = covered.end.clone();
-            let size = |cf| self.file_bytes(cf, &covered.start, &covered.end);
+            let size = |cf| self.stored_bytes(cf, &covered.start, &covered.end);
             let (bytes, seen) = (size(cf), found.records.len() as u64);
             let is_partial = found.bytes >= PROBE_BYTES;
             forecast.records +=

@@ -1,7 +1,10 @@
 // Records the oldest and newest timestamp in each file of commit records, and scans only the files
 // that may have records of a given time. `../times.rs` is the Rust side.
 #include <algorithm>
+#include <charconv>
 #include <memory>
+#include <optional>
+#include <string>
 
 #include "../binding.h"
 
@@ -59,6 +62,15 @@ class TimesCollectorFactory : public TablePropertiesCollectorFactory {
     const char* Name() const override { return "troupe.times"; }
     TablePropertiesCollector* CreateTablePropertiesCollector(Context) override { return new TimesCollector; }
 };
+
+std::optional<uint64_t> Number(const TableProperties& table, const char* name) {
+    const auto found = table.user_collected_properties.find(name);
+    if (found == table.user_collected_properties.end()) return std::nullopt;
+    const std::string& text = found->second;
+    uint64_t number = 0;
+    const auto parsed = std::from_chars(text.data(), text.data() + text.size(), number);
+    return parsed.ec == std::errc() ? std::optional(number) : std::nullopt;
+}
 
 }  // namespace
 
