@@ -272,7 +272,7 @@ bench-cores: ## show each thread's share of the CPU as for 16 cores, and uncache
 	$(RELEASE_WITH_BENCH)
 	python3 -B tests/bench/cores.py "$(TROUPE_BENCH)" "$(BENCH_DIR)" $(ARGS)
 
-bench-nodes: ## grow from 3 to 30 nodes under load, kill a zone, and shrink again: [ARGS="--sizes 3 6 --regions 100"]
+bench-nodes: ## grow from 3 to 30 nodes under load, kill a zone, and shrink again: [ARGS="--regions 2000"]
 	$(RELEASE)
 	python3 -B tests/bench/nodes.py "$(RELEASE_DIR)/troupe" "$(BENCH_DIR)" $(ARGS)
 
