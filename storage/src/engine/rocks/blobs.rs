@@ -154,13 +154,20 @@ impl RocksEngine {
         Ok((self.value_property(LIVE_BYTES)?, self.value_property(GARBAGE_BYTES)?))
     }
 
+    /// Returns the most that the live values of one blob file can take.
+    pub(super) fn space_to_empty_a_blob_file(&self) -> Result<u64, StorageError> {
+        let (bytes, garbage) = self.blob_file_bytes()?;
+        Ok(bytes.saturating_sub(garbage).min(FILE_BYTES))
+    }
+
     fn value_property(&self, name: &CStr) -> Result<u64, StorageError> {
         let value = self.db.property_int_value_cf(self.cf(Cf::Default), name);
         value.map(Option::unwrap_or_default).map_err(StorageError::engine)
     }
 
     /// Estimates what the rows of `cf` from `start` to `end` have in blob files, including deleted rows. That
-    /// is exact for the table files within the range, and off by about a MiB for each that it cuts.
+    /// is exact for the table files within the range, and off by about a MiB for each that it cuts, or by
+    /// 16 KiB for each byte of a long key.
     pub(super) fn blob_bytes(&self, cf: Cf, start: &[u8], end: &[u8]) -> u64 {
         let may_have_some = cf == Cf::Default && self.blobs.may_exist.load(Relaxed) && start < end;
         if may_have_some { native::blob_bytes(&self.db, start, end) } else { 0 }

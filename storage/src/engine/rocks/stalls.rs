@@ -118,7 +118,8 @@ impl RocksEngine {
         let lacks_room = next > 0 && free + taken < next + memtables;
         // Memtable data needs space twice: once to be flushed and once to be compacted.
         let spare = 2 * memtables + self.options.memtable_bytes();
-        Ok((lacks_room, (next + spare).saturating_sub(taken)))
+        let wanted = next + spare + self.space_to_empty_a_blob_file()?;
+        Ok((lacks_room, wanted.saturating_sub(taken)))
     }
 }
 

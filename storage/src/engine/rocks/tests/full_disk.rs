@@ -14,6 +14,8 @@ use troupe_types::key::{encode_ordered, txn_key};
 use troupe_types::txn::WriteKind;
 use troupe_types::{KeyRange, Timestamp};
 
+#[cfg(not(foreign_rocksdb))]
+mod blobs;
 mod dropped;
 
 const MODULE: &str = "engine::rocks::tests::full_disk";
