@@ -258,6 +258,10 @@ fn a_node_watches_few_nodes_besides_those_that_it_connects_to() {
     model.run(10, lan(Up(1)));
     assert_eq!(model.core.round_trips().count(), MIN_WATCHED);
     assert!(model.probes <= 20 * MIN_WATCHED, "{}", model.probes);
+    // Once the distances are known, each is probed once a second.
+    let before = model.probes;
+    model.run(10, lan(Up(1)));
+    assert_eq!(model.probes - before, 10 * MIN_WATCHED);
 }
 
 #[test]
