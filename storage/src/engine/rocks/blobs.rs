@@ -213,11 +213,16 @@ impl RocksEngine {
         if native::scan_sizes(snapshot, (&rows.start, end_of(rows)), &mut count) {
             return Ok(());
         }
-        // Only the binding can create its errors, so let it run into the same one.
-        let uncached = View { fills_cache: false, ..View::new(snapshot) };
-        uncached.scan(Cf::Default, rows, false, &mut |_, _| ControlFlow::Continue(()))?;
-        Err(StorageError::Inconsistent { detail: "cannot read the values".to_owned() })
+        Err(scan_error(snapshot, rows))
     }
+}
+
+/// Returns why a scan of `rows` has failed. Only the binding can create its errors, so it runs into the same one.
+fn scan_error(snapshot: &OwnedSnapshot, rows: &KeyRange) -> StorageError {
+    let uncached = View { fills_cache: false, ..View::new(snapshot) };
+    let scanned = uncached.scan(Cf::Default, rows, false, &mut |_, _| ControlFlow::Continue(()));
+    let detail = "cannot read the values".to_owned();
+    scanned.err().unwrap_or(StorageError::Inconsistent { detail })
 }
 
 #[cfg(test)]

@@ -189,7 +189,11 @@ fn clear(
     // Only a compaction tells RocksDB which blobs have become garbage.
     let has_blobs = |cf, range: &KeyRange| engine.blob_bytes(cf, &range.start, end_of(range)) > 0;
     let notes = ranges.iter().filter(|range| has_blobs(Cf::Default, range)).map(dropped_row);
-    engine.write_once(&WriteBatch { changes: notes.collect() })?;
+    let changes = Vec::from_iter(notes);
+    if !changes.is_empty() {
+        engine.write_once(&WriteBatch { changes })?;
+        engine.flush()?;
+    }
     if has_older_views(engine, cleared_at)? {
         return Ok(());
     }

@@ -11,7 +11,7 @@ pub(super) fn blob_bytes(_: &DB, _: &[u8], _: &[u8]) -> u64 {
 }
 
 pub(super) fn scan_sizes(_: &OwnedSnapshot, _: (&[u8], &[u8]), _: &mut VisitSize<'_>) -> bool {
-    false
+    true
 }
 
 pub(super) fn list(_: &DB) -> Listing {

@@ -6,6 +6,7 @@ use crate::encryption::Encryption;
 use crate::engine::{Modify, WriteBatch};
 use crate::error::StorageError;
 use bytes::Bytes;
+use rocksdb::ErrorKind;
 use std::io;
 use std::path::Path;
 use troupe_types::KeyRange;
@@ -54,7 +55,8 @@ pub(in super::super) fn register_files(folder: &Path, encryption: &Encryption) -
 }
 
 impl RocksEngine {
-    /// Deletes the rows whose values are in blob files that are damaged or missing.
+    /// Deletes the rows whose values are in blob files that are damaged or missing. Any other error may
+    /// pass, so it ends the salvage instead of costing a row.
     pub(in super::super) fn drop_unreadable_blobs(&self) -> Result<(), StorageError> {
         let (snapshot, mut rest) = (self.owned_snapshot(), KeyRange::default());
         loop {
@@ -63,10 +65,19 @@ impl RocksEngine {
                 unread = size.is_none().then(|| Bytes::copy_from_slice(row));
                 if size.is_none() { Step::Read } else { Step::Next }
             };
-            native::scan_sizes(&snapshot, (&rest.start, end_of(&rest)), &mut read);
-            let Some(row) = unread else { return Ok(()) };
+            if native::scan_sizes(&snapshot, (&rest.start, end_of(&rest)), &mut read) {
+                return Ok(());
+            }
+            let Some(row) = unread else { return Err(super::scan_error(&snapshot, &rest)) };
             rest.start = successor(&row);
-            self.write_once(&WriteBatch { changes: vec![Modify::Delete(Cf::Default, row)] })?;
+            match self.db.get_pinned_cf(self.cf(Cf::Default), &row) {
+                // A missing file has not been registered, which RocksDB also takes for corruption.
+                Err(error) if error.kind() == ErrorKind::Corruption => {
+                    let changes = vec![Modify::Delete(Cf::Default, row)];
+                    self.write_once(&WriteBatch { changes })?;
+                }
+                read => drop(read.map_err(StorageError::engine)?),
+            }
         }
     }
 }

@@ -290,3 +290,23 @@ fn a_salvage_loses_only_the_values_of_a_lost_file() {
         assert_eq!(rig.keys_in(&salvaged.unwrap()), expected);
     }
 }
+
+#[test]
+fn a_salvage_drops_damaged_values_but_none_that_it_only_cannot_open() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut rig = Rig::at(dir.path(), &Encryption::default(), Feature::BlobFiles.since());
+    rig.engine.blobs.recent_bytes.store(START_BYTES, Relaxed);
+    rig.write(0..4);
+    let number = native::list(&rig.engine.db).files[0].number;
+    let (file, aside) = (dir.path().join(format!("kv/{number:06}.blob")), dir.path().join("aside"));
+    std::fs::rename(&file, &aside).unwrap();
+    std::os::unix::fs::symlink(&file, &file).unwrap();
+    assert!(rig.engine.drop_unreadable_blobs().is_err());
+
+    let mut content = std::fs::read(&aside).unwrap();
+    content[VALUE_BYTES as usize * 3 / 2] ^= 1;
+    std::fs::remove_file(&file).unwrap();
+    std::fs::write(&file, content).unwrap();
+    rig.engine.drop_unreadable_blobs().unwrap();
+    assert_eq!(rig.keys_in(&rig.engine), [0, 2, 3]);
+}
