@@ -11,13 +11,15 @@ pub(super) const BULKY: [Cf; 2] = [Cf::Default, Cf::Write];
 const MAX_FILE_BYTES: u64 = 128 << 20;
 /// Garbage collection rewrites whole files, so they grow only while there are at least this many.
 const MIN_FILES: u64 = 128;
-/// With less data than this many memtables, every compaction rewrites the last level, and
+/// With less data than this many memtables, most compactions rewrite the last level, and
 /// Zstandard would cost much time to save little space.
 const MIN_MEMTABLES_FOR_ZSTANDARD: u64 = 8;
 /// Opening a file reads its index. An older build must get past that to report that it is too old,
 /// instead of a damaged directory. Blocks shrink, because a read that misses the cache unpacks a whole one.
-const ZSTANDARD: [(&str, &str); 2] = [
+/// In such blocks, a higher level of compression finds little more.
+const ZSTANDARD: [(&str, &str); 3] = [
     ("bottommost_compression", "kZSTD"),
+    ("bottommost_compression_opts", "{enabled=true;level=1}"),
     ("block_based_table_factory", "{enable_index_compression=false;block_size=4096}"),
 ];
 

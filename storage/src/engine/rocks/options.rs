@@ -22,8 +22,10 @@ const BLOCK_BYTES: usize = 16 * 1024;
 const SMALL_BLOCK_BYTES: usize = 4 * 1024;
 /// The size of files until [`super::layout`] raises it.
 pub(super) const TARGET_FILE_BYTES: u64 = 32 * MIB;
-/// Maximum size of the level that level 0 is merged into.
+/// Maximum size of the level that level 0 is merged into, however large the memtables are.
 pub(super) const LEVEL_BASE_BYTES: u64 = 256 * MIB;
+/// RocksDB merges level 0 once it has this many files.
+const LEVEL0_FILES: u64 = 4;
 /// Maximum number of memtables per column family.
 const MAX_WRITE_BUFFERS: u8 = 4;
 /// A memtable is flushed once it has this many range deletions. After each one, the next read sorts
@@ -72,6 +74,13 @@ impl RocksOptions {
     /// Returns the maximum combined size of one column family's memtables.
     pub(super) const fn memtable_bytes(&self) -> u64 {
         MAX_WRITE_BUFFERS as u64 * self.write_buffer_bytes
+    }
+
+    /// Returns the size of the level that level 0 is merged into. Each merge rewrites all of it, so it
+    /// should be no larger than level 0.
+    fn level_base_bytes(&self) -> u64 {
+        let level0 = self.write_buffer_bytes.saturating_mul(LEVEL0_FILES);
+        level0.clamp(2 * TARGET_FILE_BYTES, LEVEL_BASE_BYTES)
     }
 
     /// Returns how many compactions can run at once. RocksDB gives a quarter of the jobs to flushes.
@@ -150,7 +159,7 @@ impl RocksOptions {
         options.set_max_write_buffer_number(MAX_WRITE_BUFFERS.into());
         options.set_level_compaction_dynamic_level_bytes(true);
         options.set_target_file_size_base(TARGET_FILE_BYTES);
-        options.set_max_bytes_for_level_base(LEVEL_BASE_BYTES);
+        options.set_max_bytes_for_level_base(self.level_base_bytes());
         // The default of 25 files exceeds the space that `stalls` keeps free for a compaction.
         options.set_max_compaction_bytes(LEVEL_BASE_BYTES);
         if cf == Cf::Default {

@@ -16,10 +16,13 @@ const LARGE_COMMAND_KEYS: usize = 128;
 /// Maximum number of large commands that run at a time in one Region.
 const LARGE_COMMAND_LANES: u64 = 4;
 
-/// The latch queues of a Store. None is empty.
+/// The latch queues of a Store.
 #[derive(Debug, Default)]
 pub struct Latches {
-    queues: HashMap<u64, VecDeque<CommandId>>,
+    /// The command at the front of each queue.
+    holders: HashMap<u64, CommandId>,
+    /// The commands behind it. Most keys have none, and so cost no allocation.
+    waiters: HashMap<u64, VecDeque<CommandId>>,
 }
 
 /// The hashes of a command's keys, without duplicates.
@@ -57,9 +60,10 @@ impl Latches {
     pub fn enter(&mut self, id: CommandId, slots: &Slots) -> usize {
         let mut behind = 0;
         for slot in slots {
-            let queue = self.queues.entry(*slot).or_default();
-            behind += usize::from(!queue.is_empty());
-            queue.push_back(id);
+            if *self.holders.entry(*slot).or_insert(id) != id {
+                self.waiters.entry(*slot).or_default().push_back(id);
+                behind += 1;
+            }
         }
         behind
     }
@@ -67,22 +71,28 @@ impl Latches {
     /// Returns whether a command waits in any of `slots`.
     #[must_use]
     pub fn is_awaited(&self, slots: &Slots) -> bool {
-        slots.iter().any(|slot| self.queues.get(slot).is_some_and(|queue| queue.len() > 1))
+        slots.iter().any(|slot| self.waiters.contains_key(slot))
     }
 
     /// Removes `id` from `slots`. Calls `next` with each command that moves to the front of a queue.
     pub fn leave(&mut self, id: CommandId, slots: &Slots, mut next: impl FnMut(CommandId)) {
         for slot in slots {
-            let Entry::Occupied(mut entry) = self.queues.entry(*slot) else {
+            let Entry::Occupied(mut holder) = self.holders.entry(*slot) else {
                 unreachable!("a command leaves only the queues it entered")
             };
-            let queue = entry.get_mut();
-            let position = queue.iter().position(|queued| *queued == id);
-            queue.remove(position.expect("invariant: a command is in all its queues"));
-            match queue.front() {
-                None => drop(entry.remove()),
-                Some(first) if position == Some(0) => next(*first),
-                Some(_) => {}
+            let Some(queue) = self.waiters.get_mut(slot) else {
+                assert_eq!(holder.remove(), id, "invariant: a command is in all its queues");
+                continue;
+            };
+            if *holder.get() == id {
+                holder.insert(queue.pop_front().expect("invariant: no queue of waiters is empty"));
+                next(*holder.get());
+            } else {
+                let position = queue.iter().position(|queued| *queued == id);
+                queue.remove(position.expect("invariant: a command is in all its queues"));
+            }
+            if queue.is_empty() {
+                self.waiters.remove(slot);
             }
         }
     }

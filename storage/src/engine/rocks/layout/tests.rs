@@ -50,3 +50,17 @@ fn zstandard_waits_for_a_durable_cluster_version_and_stays_out_of_snapshots() {
     assert_eq!(engine.export(&*snapshot, &all, exported.path()).unwrap().len(), 1);
     assert!(!has_zstandard(exported.path()));
 }
+
+/// Regression: every merge of level 0 rewrote the last level until that had 256 MiB, in the end with Zstandard.
+#[test]
+fn level_0_is_merged_into_a_level_of_its_own_size() {
+    for (buffer, base) in [(4, 64), (16, 64), (32, 128), (128, 256)] {
+        let dir = tempfile::tempdir().unwrap();
+        let options = RocksOptions { write_buffer_bytes: buffer << 20, ..RocksOptions::default() };
+        drop(RocksEngine::open(dir.path(), &options).unwrap());
+        let log = std::fs::read_to_string(dir.path().join("LOG")).unwrap();
+        let (_, of_writes) = log.split_once("Options for column family [write]").unwrap();
+        let (_, value) = of_writes.split_once("max_bytes_for_level_base: ").unwrap();
+        assert_eq!(value.lines().next().unwrap(), (base << 20).to_string());
+    }
+}
