@@ -285,6 +285,12 @@ fn parse_text(kind: Kind, text: &str) -> Result<Value, String> {
             .parse()
             .map(Value::Boolean)
             .map_err(|_| format!("`{text}` is neither true nor false")),
+        // People copy values from the file.
+        Kind::Map if text.trim_start().starts_with('{') => {
+            text.trim().parse().map_err(|_| format!("`{text}` is not a table in TOML"))
+        }
+        // An IPv6 address also begins with a bracket.
+        Kind::List if let Ok(list @ Value::Array(_)) = text.trim().parse() => Ok(list),
         Kind::List => Ok(Value::Array(parts(text).map(Value::from).collect())),
         Kind::Map => parts(text)
             .map(|part| match part.split_once('=') {

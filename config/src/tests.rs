@@ -84,6 +84,17 @@ fn variables_take_lists_maps_numbers_and_switches() {
 }
 
 #[test]
+fn variables_take_lists_and_maps_as_the_file_does() {
+    let file = "[node]\nlabels = { zone = \"a\" }\n[cluster]\njoin = [\"[::1]:1\", \"b:2\"]";
+    for join in [r#"["[::1]:1", "b:2"]"#, "[::1]:1,b:2"] {
+        let variables =
+            [("TROUPE__NODE__LABELS", r#"{zone="a"}"#), ("TROUPE__CLUSTER__JOIN", join)];
+        assert_eq!(load("", &variables).unwrap().config, load(file, &[]).unwrap().config);
+    }
+    assert!(load("", &[("TROUPE__NODE__LABELS", "{zone=a}")]).is_err());
+}
+
+#[test]
 fn unknown_keys_are_all_reported_with_line_and_suggestion() {
     let file =
         "[raft]\ntikc = \"1s\"\n\n[storge]\nblock-cache = 1\n\n[node]\nblock-cache = 1\nzzz = 1";
