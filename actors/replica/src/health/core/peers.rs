@@ -106,11 +106,13 @@ pub(super) struct Peers {
 
 impl Peers {
     /// Samples the answers to the last tick's questions, and returns the Stores to ask now.
-    /// `neighbours` is sorted.
+    /// `neighbours` is sorted. A Store that `is_starved` of CPU time hears every answer late, and
+    /// more questions would make that worse.
     pub(super) fn tick(
         &mut self,
         me: StoreId,
         neighbours: &[StoreId],
+        is_starved: bool,
         now: Moment,
     ) -> Vec<StoreId> {
         self.all.retain(|store, _| neighbours.binary_search(store).is_ok());
@@ -123,11 +125,13 @@ impl Peers {
         self.find_doubted(me);
         self.count = neighbours.len();
         self.visited = (self.visited + VISITED).checked_rem(self.count).unwrap_or(0);
-        let mut asked = &self.watched | &self.doubted;
+        let mut asked = self.watched.clone();
+        asked.extend(self.doubted.iter().filter(|_| !is_starved));
         asked.extend(neighbours.iter().skip(self.visited).take(VISITED));
         let share = |(each, all): (usize, usize), among: usize| each.min(all / among);
         for store in &asked {
             let questions = match (self.doubted.contains(store), self.watched.contains(store)) {
+                _ if is_starved => 1,
                 (true, _) => share(QUESTIONS_IN_DOUBT, self.doubted.len()),
                 (false, true) => share(QUESTIONS, self.watched.len()),
                 (false, false) => 1,

@@ -31,6 +31,10 @@ const BUDGET: usize = 16;
 /// One round trip would miss most losses, so a probe of a link in doubt makes several. These are the
 /// most for one probe, and for all of a tick.
 const TRIPS: (usize, usize) = (24, 96);
+/// A node is overloaded if a tick was this late within the last second, and more than `FEW_LINKS` are in
+/// trouble. Slow probes then say nothing about a link, and more of them would add to the load.
+const LATE_TICK: Duration = Duration::from_millis(10);
+const FEW_LINKS: usize = 2;
 /// A node watches those that it connects to, but at least this many, so that it knows some relays.
 const MIN_WATCHED: usize = 16;
 
@@ -59,6 +63,8 @@ pub enum Output {
 pub struct PathCore {
     peers: BTreeMap<NodeId, Peer>,
     borders: Vec<BTreeSet<NodeId>>,
+    ticked: Option<Moment>,
+    late_tick: Option<Moment>,
 }
 
 impl PathCore {
@@ -75,7 +81,10 @@ impl PathCore {
         others: &BTreeSet<NodeId>,
         doubted: &BTreeSet<NodeId>,
     ) -> Vec<Output> {
-        let mut out = Vec::new();
+        if self.ticked.replace(now).is_some_and(|last| now.since(last) >= TICK + LATE_TICK) {
+            self.late_tick = Some(now);
+        }
+        let (mut out, is_overloaded) = (Vec::new(), self.is_overloaded(now));
         self.watch(now, others, doubted, &mut out);
         for (to, peer) in &mut self.peers {
             let before = peer.via();
@@ -85,7 +94,7 @@ impl PathCore {
             }
         }
         let relays = self.relays();
-        self.begin_trials(now, relays.first().map(|(distance, _)| *distance));
+        self.begin_trials(now, relays.first().map(|(distance, _)| *distance), is_overloaded);
         let links = u32::try_from(self.peers.len()).unwrap_or(u32::MAX).max(ROUTINE_LINKS);
         let (mut probes, pause) = (Vec::new(), ROUTINE_INTERVAL * links / ROUTINE_LINKS);
         for to in self.due(now) {
@@ -102,7 +111,8 @@ impl PathCore {
             // A distance takes several probes, and a node that has just started needs it soon.
             let pause = if peer.round_trip().is_some() { pause } else { ROUTINE_INTERVAL };
             peer.next_probe = if is_routine { now.after(pause) } else { now };
-            let trips = if is_routine && !doubted.contains(&to) { 1 } else { TRIPS.0 };
+            let is_in_doubt = !is_routine || doubted.contains(&to);
+            let trips = if is_in_doubt && !is_overloaded { TRIPS.0 } else { 1 };
             for way in peer.ways() {
                 way.on_sent(now);
                 probes.push(Probe { to, via: way.via, sent: now, trips });
@@ -126,6 +136,11 @@ impl PathCore {
     /// Returns the round trip without load to each node that has been measured, on the path in use.
     pub fn round_trips(&self) -> impl Iterator<Item = (NodeId, Duration)> {
         self.peers.iter().filter_map(|(id, peer)| Some((*id, peer.round_trip()?)))
+    }
+
+    fn is_overloaded(&self, now: Moment) -> bool {
+        self.late_tick.is_some_and(|at| now.since(at) < Duration::from_secs(1))
+            && self.peers.values().filter(|peer| peer.is_in_trouble(now)).count() > FEW_LINKS
     }
 
     fn watch(
@@ -161,17 +176,17 @@ impl PathCore {
         relays
     }
 
-    fn begin_trials(&mut self, now: Moment, nearest: Option<Duration>) {
+    fn begin_trials(&mut self, now: Moment, nearest: Option<Duration>, is_overloaded: bool) {
         let running = self.peers.values().filter(|peer| peer.is_on_trial());
         let has_review = running.clone().any(|peer| !peer.is_in_trouble(now));
         let room = BUDGET.saturating_sub(running.count());
-        let mut waiting: Vec<_> =
-            self.peers.values_mut().filter(|it| it.wants_trial(now)).collect();
+        let waiting = self.peers.values_mut().filter(|it| it.wants_trial(now));
+        let mut waiting = Vec::from_iter(waiting.filter(|it| !is_overloaded || it.has_losses()));
         // Dead nodes are always in trouble, and must not keep others waiting.
         waiting.sort_by_key(|peer| peer.vain_trials);
         let has_room = waiting.len() < room;
         waiting.into_iter().take(room).for_each(|peer| peer.begin_trial(now));
-        if let Some(nearest) = nearest.filter(|_| has_room && !has_review) {
+        if let Some(nearest) = nearest.filter(|_| has_room && !has_review && !is_overloaded) {
             let due = self.peers.values_mut();
             let due = due.filter_map(|peer| Some((peer.wants_review(now, nearest)?, peer)));
             if let Some((_, slowest)) = due.max_by_key(|(distance, _)| *distance) {

@@ -66,6 +66,10 @@ impl Peer {
         self.current().is_in_trouble(now)
     }
 
+    pub(super) fn has_losses(&self) -> bool {
+        self.current().has_losses()
+    }
+
     /// Returns the round trip to the node if it could be a relay for others.
     pub(super) fn distance_as_relay(&self) -> Option<Duration> {
         self.direct.distance().filter(|_| self.relay.is_none() && !self.direct.is_down())

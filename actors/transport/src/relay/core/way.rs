@@ -113,6 +113,11 @@ impl Way {
         recent.any(|it| it.outcome == Outcome::Lost || is_far_faster(usual, it.cost(now)))
     }
 
+    /// Returns whether a recent probe was lost.
+    pub(super) fn has_losses(&self) -> bool {
+        self.samples.iter().rev().take(RECENT).any(|it| it.outcome == Outcome::Lost)
+    }
+
     /// Returns whether the latest probes were all lost, or all that there have been.
     pub(super) fn is_down(&self) -> bool {
         let settled = self.samples.iter().rev().filter(|it| it.outcome != Outcome::Pending);
