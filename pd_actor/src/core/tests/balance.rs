@@ -9,7 +9,6 @@ fn one_round_moves_as_many_replicas_as_the_limits_allow() {
     let mut options = PdOptions { warm_up: Duration::ZERO, ..PdOptions::for_tick(TICK) };
     let schedule = &mut options.schedule;
     (schedule.balance, schedule.snapshots_per_store, schedule.transfers_per_store) = (true, 8, 64);
-    // With fewer Regions, the round meets those that it has already chosen, and ends early.
     let mut world = World::with(options.clone(), 128);
     // The Regions of the other space never report, so PD waits for them.
     world.pd.pass(options.silent_after * 11);

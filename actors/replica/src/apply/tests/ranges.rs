@@ -321,13 +321,13 @@ fn what_a_merge_applies_of_its_source_is_reported_through_the_sources_shard() {
         let apply = shards::start(&env, ActorId(0), "apply", parts);
         let entries = of_target.into_iter().map(alone).collect();
         assert!(apply.tell(ApplyMessage::Task(task(7, entries))).is_ok());
-        let handled = |region| {
+        let rounds = |region| {
             let name = format!("apply.{}", spread(region, 3));
             let entry = env.registry.list(0).into_iter().find(|it| *it.name == *name).unwrap();
-            entry.handled.load(Ordering::Relaxed)
+            entry.recorder.lines().iter().filter(|line| line.contains("RoundDone")).count()
         };
-        until("the target's round ends", || handled(7) == 2).await;
-        until("the source's shard hears of its entries", || handled(8) > 0).await;
+        until("the target's round ends", || rounds(7) == 1).await;
+        until("the source's shard hears of its two entries", || rounds(8) == 2).await;
         assert!(bench.engine.get(Cf::Default, b"x").unwrap().is_some());
     });
 }
