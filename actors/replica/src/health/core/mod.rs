@@ -20,8 +20,6 @@ const NORMAL_ALONE: Duration = Duration::from_millis(25);
 const CONFIRMATIONS: u32 = 2;
 /// A pause counts as at most this many samples, so one alone is no sickness.
 const SAMPLES_PER_PAUSE: u32 = 3;
-/// A tick that has waited this long for a core shows that the machine is overloaded.
-const STARVED: Duration = Duration::from_millis(10);
 /// Each relapse within ten periods doubles the least time that a Store stays sick, this many times.
 const MAX_RELAPSES: u32 = 6;
 
@@ -137,7 +135,7 @@ impl HealthCore {
         for _ in (0..SAMPLES_PER_PAUSE).take_while(|missed| INTERVAL * *missed <= starved) {
             self.samples.entry(Symptom::Cpu).or_default().add(starved, now);
         }
-        let asked = self.peers.tick(self.me, neighbours, starved >= STARVED, now);
+        let asked = self.peers.tick(self.me, neighbours, now);
         self.decide(self.examine(measured, now), now);
         let own = self.samples.iter().map(|(symptom, samples)| (*symptom, samples.familiar()));
         self.note.delays = own.chain([(Symptom::Network, self.peers.familiar_delay())]).collect();

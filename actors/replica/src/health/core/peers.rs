@@ -15,6 +15,9 @@ const VISITED: usize = 2;
 /// the most questions for one peer, and for all together.
 const QUESTIONS: (usize, usize) = (8, 32);
 const QUESTIONS_IN_DOUBT: (usize, usize) = (64, 128);
+/// An answer that is this late ends a series. It has either found a loss, or a queue that more questions
+/// would lengthen.
+const QUEUED: Duration = Duration::from_millis(5);
 /// An answer that is this late raises doubts. TCP takes at least 200 ms to repair a loss.
 const DOUBTFUL: Duration = Duration::from_millis(150);
 /// An older note is not used for comparisons.
@@ -106,13 +109,11 @@ pub(super) struct Peers {
 
 impl Peers {
     /// Samples the answers to the last tick's questions, and returns the Stores to ask now.
-    /// `neighbours` is sorted. A Store that `is_starved` of CPU time hears every answer late, and
-    /// more questions would make that worse.
+    /// `neighbours` is sorted.
     pub(super) fn tick(
         &mut self,
         me: StoreId,
         neighbours: &[StoreId],
-        is_starved: bool,
         now: Moment,
     ) -> Vec<StoreId> {
         self.all.retain(|store, _| neighbours.binary_search(store).is_ok());
@@ -125,13 +126,11 @@ impl Peers {
         self.find_doubted(me);
         self.count = neighbours.len();
         self.visited = (self.visited + VISITED).checked_rem(self.count).unwrap_or(0);
-        let mut asked = self.watched.clone();
-        asked.extend(self.doubted.iter().filter(|_| !is_starved));
+        let mut asked = &self.watched | &self.doubted;
         asked.extend(neighbours.iter().skip(self.visited).take(VISITED));
         let share = |(each, all): (usize, usize), among: usize| each.min(all / among);
         for store in &asked {
             let questions = match (self.doubted.contains(store), self.watched.contains(store)) {
-                _ if is_starved => 1,
                 (true, _) => share(QUESTIONS_IN_DOUBT, self.doubted.len()),
                 (false, true) => share(QUESTIONS, self.watched.len()),
                 (false, false) => 1,
@@ -186,7 +185,8 @@ impl Peers {
         }
         let mut asks_again = false;
         if peer.asked_at == Some(sent) {
-            asks_again = peer.questions_left > 0;
+            let is_prompt = peer.delay_of(now.since(sent)) < QUEUED;
+            asks_again = peer.questions_left > 0 && (is_prompt || peer.probation.is_on());
             peer.questions_left = peer.questions_left.saturating_sub(1);
             peer.asked_at = asks_again.then_some(now);
         }

@@ -31,10 +31,11 @@ const BUDGET: usize = 16;
 /// One round trip would miss most losses, so a probe of a link in doubt makes several. These are the
 /// most for one probe, and for all of a tick.
 const TRIPS: (usize, usize) = (24, 96);
-/// A node is overloaded if a tick was this late within the last second, and more than `FEW_LINKS` are in
-/// trouble. Slow probes then say nothing about a link, and more of them would add to the load.
-const LATE_TICK: Duration = Duration::from_millis(10);
-const FEW_LINKS: usize = 2;
+/// A node is overloaded if over two thirds of its links are this much slower than usual. Slow probes then say
+/// nothing about a link, and more of them would add to the load.
+const QUEUED: Duration = Duration::from_millis(5);
+/// Fewer links do not show what is typical.
+const MIN_LINKS: usize = 3;
 /// A node watches those that it connects to, but at least this many, so that it knows some relays.
 const MIN_WATCHED: usize = 16;
 
@@ -63,8 +64,6 @@ pub enum Output {
 pub struct PathCore {
     peers: BTreeMap<NodeId, Peer>,
     borders: Vec<BTreeSet<NodeId>>,
-    ticked: Option<Moment>,
-    late_tick: Option<Moment>,
 }
 
 impl PathCore {
@@ -81,11 +80,11 @@ impl PathCore {
         others: &BTreeSet<NodeId>,
         doubted: &BTreeSet<NodeId>,
     ) -> Vec<Output> {
-        if self.ticked.replace(now).is_some_and(|last| now.since(last) >= TICK + LATE_TICK) {
-            self.late_tick = Some(now);
+        let (mut out, is_overloaded) = (Vec::new(), self.is_overloaded());
+        self.watch(others, doubted, &mut out);
+        if !is_overloaded {
+            self.hasten(now, doubted);
         }
-        let (mut out, is_overloaded) = (Vec::new(), self.is_overloaded(now));
-        self.watch(now, others, doubted, &mut out);
         for (to, peer) in &mut self.peers {
             let before = peer.via();
             peer.decide(now);
@@ -138,14 +137,14 @@ impl PathCore {
         self.peers.iter().filter_map(|(id, peer)| Some((*id, peer.round_trip()?)))
     }
 
-    fn is_overloaded(&self, now: Moment) -> bool {
-        self.late_tick.is_some_and(|at| now.since(at) < Duration::from_secs(1))
-            && self.peers.values().filter(|peer| peer.is_in_trouble(now)).count() > FEW_LINKS
+    fn is_overloaded(&self) -> bool {
+        let delays = Vec::from_iter(self.peers.values().filter_map(Peer::delay));
+        let slow = delays.iter().filter(|delay| **delay >= QUEUED).count();
+        delays.len() >= MIN_LINKS && slow * 3 > delays.len() * 2
     }
 
     fn watch(
         &mut self,
-        now: Moment,
         others: &BTreeSet<NodeId>,
         doubted: &BTreeSet<NodeId>,
         out: &mut Vec<Output>,
@@ -154,17 +153,22 @@ impl PathCore {
         let relayed = removed.filter(|(_, peer)| peer.via().is_some());
         out.extend(relayed.map(|(to, _)| Output::Switch { to, via: None }));
         for id in doubted.intersection(others) {
-            let peer = self.peers.entry(*id).or_default();
-            // Its last connection may have broken, and in a large cluster its turn may be far off.
-            if !peer.is_in_trouble(now) {
-                peer.next_probe = Moment(0);
-            }
+            self.peers.entry(*id).or_default();
         }
         for id in others {
             if self.peers.len() >= MIN_WATCHED {
                 break;
             }
             self.peers.entry(*id).or_default();
+        }
+    }
+
+    /// A connection may have broken, and in a large cluster that node's turn may be far off.
+    fn hasten(&mut self, now: Moment, doubted: &BTreeSet<NodeId>) {
+        for id in doubted {
+            if let Some(peer) = self.peers.get_mut(id).filter(|it| !it.is_in_trouble(now)) {
+                peer.next_probe = Moment(0);
+            }
         }
     }
 

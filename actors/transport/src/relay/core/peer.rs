@@ -66,6 +66,10 @@ impl Peer {
         self.current().is_in_trouble(now)
     }
 
+    pub(super) fn delay(&self) -> Option<Duration> {
+        self.direct.delay()
+    }
+
     pub(super) fn has_losses(&self) -> bool {
         self.current().has_losses()
     }

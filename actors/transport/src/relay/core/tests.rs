@@ -22,8 +22,6 @@ struct Model {
     others: BTreeSet<NodeId>,
     doubted: BTreeSet<NodeId>,
     ms: u64,
-    /// How late each tick is.
-    late_ms: u64,
     rng: Box<dyn Rng>,
     results: Vec<(u64, Probe, bool)>,
     switches: Vec<(u64, Option<u64>)>,
@@ -44,7 +42,6 @@ impl Model {
             doubted: others.clone(),
             others,
             ms: 0,
-            late_ms: 0,
             rng: SeededRngs::new(seed).rng("network"),
             results: Vec::new(),
             switches: Vec::new(),
@@ -56,7 +53,7 @@ impl Model {
     /// Returns the switches of these `seconds`. `link` gets the lower id first.
     fn run(&mut self, seconds: u64, link: impl Fn(u64, u64) -> Link) -> Vec<(u64, Option<u64>)> {
         for _ in 0..seconds * 4 {
-            self.ms += 250 + self.late_ms;
+            self.ms += 250;
             for (ms, probe, is_answered) in self.results.extract_if(.., |it| it.0 <= self.ms) {
                 self.core.on_result(at(ms), probe, is_answered);
             }
@@ -246,20 +243,20 @@ fn routine_probes_do_not_grow_with_the_nodes() {
 fn an_overloaded_node_looks_for_relays_only_where_probes_are_lost() {
     let mut model = Model::new(30, 0);
     model.run(20, lan(Up(1)));
-    model.late_ms = 30;
-    model.run(10, |_, _| Up(100));
+    model.run(10, |_, _| Up(20));
     model.probes = 0;
-    assert_eq!(model.run(50, |_, _| Lossy(1, 30)), []);
+    assert_eq!(model.run(50, |_, _| Lossy(20, 30)), []);
     assert!(model.probes <= 50 * 18, "{}", model.probes);
-    assert!(matches!(model.run(12, lan(Silent))[..], [(TARGET, Some(_))]));
+    let cut = |a, b| if (a, b) == (1, TARGET) { Silent } else { Up(20) };
+    assert!(matches!(model.run(12, cut)[..], [(TARGET, Some(_))]));
 }
 
 #[test]
-fn a_busy_node_still_avoids_a_single_slow_link() {
-    let mut model = Model::new(9, 0);
-    model.late_ms = 30;
+fn a_slow_link_between_two_of_three_zones_is_avoided() {
+    let mut model = Model::new(12, 0);
     model.run(20, lan(Up(1)));
-    assert!(matches!(model.run(5, lan(Up(300)))[..], [(TARGET, Some(_))]));
+    let switches = model.run(10, |a, b| if a % 3 + b % 3 == 3 { Up(300) } else { Up(1) });
+    assert_eq!(BTreeSet::from_iter(switches.iter().map(|(to, _)| *to)), [2, 5, 8, 11].into());
 }
 
 #[test]

@@ -113,6 +113,12 @@ impl Way {
         recent.any(|it| it.outcome == Outcome::Lost || is_far_faster(usual, it.cost(now)))
     }
 
+    /// Returns how much longer the latest answer took than the path's length and jitter explain.
+    pub(super) fn delay(&self) -> Option<Duration> {
+        let latest = self.samples.iter().rev().take(RECENT).find_map(Sample::round_trip)?;
+        Some(latest.saturating_sub(self.length()? * 5 / 4))
+    }
+
     /// Returns whether a recent probe was lost.
     pub(super) fn has_losses(&self) -> bool {
         self.samples.iter().rev().take(RECENT).any(|it| it.outcome == Outcome::Lost)
