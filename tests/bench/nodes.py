@@ -4,6 +4,7 @@
 Prints what a node costs at each size. Exits with 1 if an acknowledged write is lost, or a step does not end.
 """
 import argparse
+import concurrent.futures
 import contextlib
 import http.client
 import itertools
@@ -11,6 +12,7 @@ import os
 import pathlib
 import random
 import re
+import socket
 import statistics
 import sys
 import tempfile
@@ -35,11 +37,20 @@ SETTINGS = [
     "snapshot.concurrent-receive=64",
 ]
 FAILURES = (OSError, AssertionError, http.client.HTTPException)
+PORTS = itertools.count(21_000)
+
+
+def free_port() -> int:
+    while True:
+        with contextlib.suppress(OSError), socket.create_server(("127.0.0.1", next(PORTS))) as listener:
+            return int(listener.getsockname()[1])
 
 
 class Member(Node):
     def __init__(self, troupe: pathlib.Path, folder: pathlib.Path, number: int, *arguments: str) -> None:
         super().__init__(troupe, folder, f"node-{number}")
+        # Thirty nodes open thousands of connections, which would take an ephemeral port before its node does.
+        self.port, self.grpc = free_port(), f"127.0.0.1:{free_port()}"
         self.zone = ZONES[number % len(ZONES)]
         self.command = [troupe, "start", "--data", self.data, "--http", f"127.0.0.1:{self.port}", "--grpc", self.grpc]
         self.command += [f"--label=zone={self.zone}", *(f"--set={it}" for it in SETTINGS), *arguments]
@@ -126,11 +137,9 @@ class Run:
     def join(self, seed: Member, numbers: range) -> None:
         arguments = f"--join=127.0.0.1:{seed.port}", *self.settings
         new = [Member(self.options.troupe, self.folder, it, *arguments) for it in numbers]
-        threads = [threading.Thread(target=self.add, args=(node,)) for node in new]
-        for thread in threads:
-            thread.start()
-        for thread in threads:
-            thread.join()
+        with concurrent.futures.ThreadPoolExecutor(len(ZONES)) as pool:
+            # Raises the error of a node that does not start.
+            list(pool.map(self.add, new))
 
     def stores(self) -> list[dict]:
         with contextlib.suppress(*FAILURES):

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Runs SQL workloads through TiDB on Troupe, an older Troupe and TiKV in turn, and prints Markdown tables.
 
-Each run gets three fresh nodes with three replicas, equal memory, synced writes and automatic splits.
+Each run gets fresh nodes with a replica on each, equal memory, synced writes and automatic splits.
 Supply fully optimised binaries. This also needs sysbench and the client of MySQL or MariaDB.
 
 A transaction of TPC-C is a new order, with its share of the other kinds; one of TPC-H is a query.
@@ -29,7 +29,6 @@ from typing import Any
 from changes import head, row
 
 HOST = "127.0.0.1"
-NODES = 3
 # Troupe's port for TiDB lies this far above its gRPC port.
 TIDB_PORT_OFFSET = 1040
 START_SECONDS = 300
@@ -64,8 +63,9 @@ def accepts(port: int) -> bool:
 class Cluster(contextlib.ExitStack):
     """The processes of one run. Leaving the context kills them and deletes their data."""
 
-    def __init__(self, parent: Path) -> None:
+    def __init__(self, parent: Path, nodes: int = 3, cgroup: Path | None = None) -> None:
         super().__init__()
+        self.nodes, self.cgroup = nodes, cgroup
         self.folder = Path(self.enter_context(tempfile.TemporaryDirectory(dir=parent))).resolve()
         self.processes: dict[str, Process] = {}
         self.taken: set[int] = set()
@@ -91,6 +91,28 @@ class Cluster(contextlib.ExitStack):
         self.processes[name] = process
         self.callback(process.wait)
         self.callback(process.kill)
+
+    def start_store(self, number: int, mib: int, *command: object) -> None:
+        """With a cgroup, the kernel holds the process and its page cache to `mib`."""
+        if self.cgroup:
+            group = Path(tempfile.mkdtemp(dir=self.cgroup))
+            self.callback(group.rmdir)
+            # Version 2 of cgroups, or version 1.
+            limit = group / ("memory.max" if (group / "memory.max").exists() else "memory.limit_in_bytes")
+            if not limit.exists():
+                raise SystemExit(f"{self.cgroup} is not a cgroup whose children have the memory controller")
+            limit.write_text(str(mib << 20))
+            command = ("sh", "-c", 'echo $$ > "$0" && exec "$@"', group / "cgroup.procs", *command)
+        self.start(f"store-{number}", *command)
+
+    def stored_mib(self) -> float:
+        """Returns the size of the first node's table and blob files."""
+        total = 0
+        for file in (self.folder / "store-1").rglob("*"):
+            # A compaction may have removed it.
+            with contextlib.suppress(FileNotFoundError):
+                total += file.stat().st_size if file.suffix in {".sst", ".blob"} else 0
+        return total / (1 << 20)
 
     def log_of(self, name: str) -> str:
         return (self.folder / f"{name}.log").read_text(errors="replace")[-2000:]
@@ -118,49 +140,53 @@ def start_troupe(cluster: Cluster, binary: str, options: argparse.Namespace, set
     """Returns the port that stands for PD."""
     keys = output_of(binary, "sample-config")
     has_tidb_port = "#tikv-listeners =" in keys
-    own = ["cluster.tikv-listeners=tidb" if has_tidb_port else "cluster.tikv-api=v1-txn", f"cluster.bootstrap-stores={NODES}"]
-    own += [f"storage.block-cache={cache_mib(options)}MiB"]
+    own = ["cluster.tikv-listeners=tidb" if has_tidb_port else "cluster.tikv-api=v1-txn", f"cluster.bootstrap-stores={cluster.nodes}"]
+    own += [f"cluster.replicas={cluster.nodes}"]
+    # Under a real limit, each system has to divide its memory by itself.
+    own += [] if cluster.cgroup else [f"storage.block-cache={cache_mib(options)}MiB"]
     if "#memory =" in keys:
         own += [f"node.memory={options.memory}MiB", f"node.cores={options.cores}"]
-    ports = [(cluster.port(), cluster.port()) for _ in range(NODES)]
+    ports = [(cluster.port(), cluster.port()) for _ in range(cluster.nodes)]
     first = ports[0][0]
     for number, (api, grpc) in enumerate(ports, 1):
         flags = ["--data", f"store-{number}", "--http", f"{HOST}:{api}", "--grpc", f"{HOST}:{grpc}"]
         flags += [f"--join={HOST}:{first}"] if number > 1 else []
-        cluster.start(f"store-{number}", binary, "start", *flags, *(f"--set={it}" for it in own + settings))
+        cluster.start_store(number, options.memory, binary, "start", *flags, *(f"--set={it}" for it in own + settings))
 
     def is_replicated() -> bool:
         regions = get_json(first, "/v1/regions")["items"]
         voters = [sum(peer["role"] == "voter" for peer in it["peers"]) for it in regions]
-        return all(get_json(api, "/readyz") for api, _ in ports) and min(voters, default=0) >= NODES
+        return all(get_json(api, "/readyz") for api, _ in ports) and min(voters, default=0) >= cluster.nodes
 
-    cluster.wait_until("all Regions have three replicas", is_replicated)
+    cluster.wait_until("all Regions have their replicas", is_replicated)
     return ports[0][1] + (TIDB_PORT_OFFSET if has_tidb_port else 0)
 
 
 def start_tikv(cluster: Cluster, options: argparse.Namespace) -> int:
-    """Returns PD's port. TiKV syncs its Raft log and keeps three replicas by default."""
+    """Returns PD's port. TiKV syncs its Raft log by default."""
     port = cluster.port()
     urls = [f"--client-urls=http://{HOST}:{port}", f"--peer-urls=http://{HOST}:{cluster.port()}"]
-    cluster.start("pd", options.pd, "--name=pd", "--data-dir=pd", *urls)
+    (cluster.folder / "pd.toml").write_text(f"[replication]\nmax-replicas = {cluster.nodes}\n[dashboard]\nenable-telemetry = false\n")
+    cluster.start("pd", options.pd, "--config=pd.toml", "--name=pd", "--data-dir=pd", *urls)
     cluster.wait_until("PD has a leader", lambda: get_json(port, "/pd/api/v1/leader"))
     config = cluster.folder / "tikv.toml"
     config.write_text(
+        options.tikv_config.read_text() if options.tikv_config else
         f'memory-usage-limit = "{options.memory}MiB"\n'
         '[storage]\nreserve-space = "512MiB"\n'
         f'[storage.block-cache]\ncapacity = "{cache_mib(options)}MiB"\n'
         # With its defaults, TiKV refuses to start unless it may open over 100,000 files.
         "[rocksdb]\nmax-open-files = 4096\n[raftdb]\nmax-open-files = 4096\n"
     )
-    for number in range(1, NODES + 1):
+    for number in range(1, cluster.nodes + 1):
         addresses = [f"--addr={HOST}:{cluster.port()}", f"--status-addr={HOST}:{cluster.port()}", f"--pd-endpoints={HOST}:{port}"]
-        cluster.start(f"store-{number}", options.tikv, f"--config={config}", f"--data-dir=store-{number}", *addresses)
+        cluster.start_store(number, options.memory, options.tikv, f"--config={config}", f"--data-dir=store-{number}", *addresses)
 
     def is_replicated() -> bool:
         regions = get_json(port, "/pd/api/v1/regions")["regions"] or []
-        return min((len(it["peers"]) for it in regions), default=0) >= NODES
+        return min((len(it["peers"]) for it in regions), default=0) >= cluster.nodes
 
-    cluster.wait_until("all Regions have three replicas", is_replicated)
+    cluster.wait_until("all Regions have their replicas", is_replicated)
     return port
 
 
@@ -194,6 +220,8 @@ class Driver:
 
     cluster: Cluster
     options: argparse.Namespace
+    # Of the latest run; 0 for TPC-H.
+    p99_ms: float = 0
 
     def sysbench(self, workload: str, *arguments: str) -> str:
         server = [f"--mysql-host={HOST}", f"--mysql-port={self.cluster.sql_port}", "--mysql-user=root", "--db-driver=mysql"]
@@ -225,9 +253,12 @@ class Driver:
         """Returns the number of transactions. TPC-H runs each query once, however long that takes."""
         threads = f"--threads={self.options.threads}"
         if workload in SYSBENCH:
-            return number_in(r"transactions:\s+(\d+)", self.sysbench(workload, threads, f"--time={seconds}", "run"))
+            text = self.sysbench(workload, threads, f"--time={seconds}", "--percentile=99", "run")
+            self.p99_ms = number_in(r"99th percentile:\s+([\d.]+)", text)
+            return number_in(r"transactions:\s+(\d+)", text)
         if workload == "tpcc":
             text = self.go_tpc(workload, "run", threads, f"--time={seconds}s")
+            self.p99_ms = number_in(r"^\[Summary\] NEW_ORDER - .*? 99th\(ms\): ([\d.]+)", text)
             return number_in(r"^\[Summary\] NEW_ORDER - .*?Count: (\d+)", text)
         queries = self.options.queries.split(",")
         text = self.go_tpc(workload, "run", "--threads=1", f"--queries={self.options.queries}", f"--count={len(queries)}")
@@ -283,6 +314,8 @@ class Result:
     peak_mib: float
     busiest_share: float
     busiest_name: str
+    p99_ms: float
+    stored_mib: float
 
 
 def measure(driver: Driver, workload: str) -> Result:
@@ -301,7 +334,7 @@ def measure(driver: Driver, workload: str) -> Result:
     # On a node with little to do, the share says nothing about a bottleneck.
     busiest = max((it for name, it in stores.items() if name != "pd"), key=Meter.cpu)
     cpu, peak = sum(it.cpu() for it in stores.values()), sum(it.peak_mib() for it in stores.values())
-    return Result(count / seconds, cpu / count * 1e6, tidb.cpu() / count * 1e6, peak, *busiest.busiest_thread())
+    return Result(count / seconds, cpu / count * 1e6, tidb.cpu() / count * 1e6, peak, *busiest.busiest_thread(), driver.p99_ms, cluster.stored_mib())
 
 
 def report(workload: str, results: dict[str, list[Result]]) -> None:
@@ -309,12 +342,12 @@ def report(workload: str, results: dict[str, list[Result]]) -> None:
         return float(statistics.median(getattr(it, field) for it in runs))
 
     print(f"\n## {workload}\n")
-    head("", "transactions/s [min..max]", "stores' CPU µs each", "TiDB's CPU µs each", "stores' peak MiB", "busiest thread")
+    head("", "transactions/s [min..max]", "p99 ms", "stores' CPU µs each", "TiDB's CPU µs each", "stores' peak MiB", "a node's MiB on disk", "busiest thread")
     for name, runs in results.items():
         rates = [it.per_second for it in runs]
         digits = 0 if min(rates) >= 100 else 3
         rate = f"{median(runs, 'per_second'):,.{digits}f} [{min(rates):,.{digits}f}..{max(rates):,.{digits}f}]"
-        figures = (f"{median(runs, it):,.0f}" for it in ("store_cpu_us", "tidb_cpu_us", "peak_mib"))
+        figures = (f"{median(runs, it):,.0f}" for it in ("p99_ms", "store_cpu_us", "tidb_cpu_us", "peak_mib", "stored_mib"))
         row(name, rate, *figures, f"{median(runs, 'busiest_share'):.0%} ({statistics.mode(it.busiest_name for it in runs)})")
 
 
@@ -333,10 +366,14 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--troupe", type=program, help="the build to measure")
     parser.add_argument("--old", type=program, help="an older Troupe")
     parser.add_argument("--tikv", type=program, help="tikv-server; needs --pd")
+    parser.add_argument("--tikv-config", type=Path, help="a file that replaces TiKV's settings")
     parser.add_argument("--pd", type=program, help="pd-server")
     parser.add_argument("--go-tpc", type=program, help="the load generator for tpcc and tpch")
     parser.add_argument("--quick", action="store_true", help="change the defaults to one short run with little data")
+    parser.add_argument("--cgroup", type=Path, help="a cgroup in which to limit each node to --memory, including its page cache")
+    parser.add_argument("--sql", action="append", default=[], help="a statement to run before loading, such as SET GLOBAL")
     counts = {
+        "nodes": (3, "storage nodes, and replicas"),
         "runs": (3, "runs of each contender"),
         "seconds": (60, "length of a measurement"),
         "warm-up": (30, "seconds of load before it, except for TPC-H"),
@@ -345,7 +382,7 @@ def parse_options() -> argparse.Namespace:
         "rows": (100_000, "rows in each"),
         "warehouses": (10, "size of TPC-C"),
         "scale": (1, "scale factor of TPC-H"),
-        "memory": (4096, "MiB for each node, of which the block cache gets 45%%"),
+        "memory": (4096, "MiB for each node, of which the block cache gets 45%% without --cgroup"),
         "cores": (0, "size Troupe's nodes for this many cores; 0 for all, as TiKV does"),
     }
     for name, (default, meaning) in counts.items():
@@ -391,8 +428,10 @@ def main() -> None:
     for run in range(options.runs):
         # The order alternates, so that drift in the machine's speed favours nobody.
         for name in reversed(contenders) if run % 2 else contenders:
-            with Cluster(options.dir) as cluster:
+            with Cluster(options.dir, options.nodes, options.cgroup) as cluster:
                 start_tidb(cluster, options.tidb, contenders[name](cluster))
+                for statement in options.sql:
+                    cluster.sql(statement)
                 for workload in options.workloads:
                     result = measure(Driver(cluster, options), workload)
                     results[workload][name].append(result)
