@@ -46,6 +46,12 @@ def free_port() -> int:
             return int(listener.getsockname()[1])
 
 
+def tcp_packets() -> int:
+    """Returns how many the whole machine has sent."""
+    names, values = (line.split() for line in pathlib.Path("/proc/net/snmp").read_text().splitlines() if line.startswith("Tcp:"))
+    return int(values[names.index("OutSegs")])
+
+
 class Member(Node):
     def __init__(self, troupe: pathlib.Path, folder: pathlib.Path, number: int, *arguments: str) -> None:
         super().__init__(troupe, folder, f"node-{number}")
@@ -163,13 +169,15 @@ class Run:
         # The last moves end, and their Regions fall asleep.
         time.sleep(self.options.seconds)
         self.load.take()
-        before, began = [node.totals() for node in nodes], time.monotonic()
+        before, packets, began = [node.totals() for node in nodes], tcp_packets(), time.monotonic()
         time.sleep(self.options.seconds)
+        packets = tcp_packets() - packets
         after, seconds = [node.totals() for node in nodes], time.monotonic() - began
         cpu, messages, pd = ([(b[i] - a[i]) / seconds for a, b in zip(before, after, strict=True)] for i in range(3))
         sockets = statistics.median(node.sockets() for node in nodes)
         memory = statistics.median(process(node, "status")["RssAnon"] for node in nodes) / 1024
-        usual = f"{statistics.median(cpu):.1%}", round(statistics.median(messages)), round(sockets), round(memory)
+        usual: tuple[object, ...] = f"{statistics.median(cpu):.1%}", round(statistics.median(messages)), round(packets / seconds / len(nodes))
+        usual += round(sockets), round(memory)
         row(title, *usual, f"{sum(pd):.2%}", *self.load.take())
 
     def grow(self) -> None:
@@ -220,7 +228,7 @@ def main() -> None:
     os.makedirs(options.dir, exist_ok=True)
     with tempfile.TemporaryDirectory(dir=options.dir) as folder, contextlib.ExitStack() as stack:
         run = Run(options, pathlib.Path(folder).resolve(), stack)
-        head("nodes", "CPU of a node", "its messages/s", "sockets", "MiB", "PD's CPU", "p99 ms", "failed")
+        head("nodes", "CPU of a node", "its messages/s", "packets/s", "sockets", "MiB", "PD's CPU", "p99 ms", "failed")
         run.grow()
         run.lose_a_zone()
         run.shrink()

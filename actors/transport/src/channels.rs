@@ -16,8 +16,8 @@ use troupe_types::{Moment, NodeId};
 
 type Dialing = Shared<BoxFuture<'static, Result<Dialed, TransportError>>>;
 
-/// A connection through a relay is closed once it has had no new call for this long.
-const RELAYED_IDLE: Duration = Duration::from_secs(10);
+/// A connection is idle once it has had no new call for this long.
+const IDLE: Duration = Duration::from_secs(10);
 
 /// A path to an address. Those through a relay sort last.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -86,8 +86,14 @@ impl Channels {
     pub(super) fn close_idle_tunnels(&self) {
         let (mut open, now) = (self.open.lock(), self.parts.env.now());
         if open.last_key_value().is_some_and(|(way, _)| way.via.is_some()) {
-            open.retain(|way, (_, used)| way.via.is_none() || now.since(*used) < RELAYED_IDLE);
+            open.retain(|way, (_, used)| way.via.is_none() || now.since(*used) < IDLE);
         }
+    }
+
+    /// Also closes direct connections. Each would cost two sockets and their pings for ever.
+    pub(super) fn close_idle(&self) {
+        let now = self.parts.env.now();
+        self.open.lock().retain(|_, (_, used)| now.since(*used) < IDLE);
     }
 
     /// Classifies a failed call, and discards the connection if it is broken.

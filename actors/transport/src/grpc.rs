@@ -166,9 +166,11 @@ impl GrpcTransport {
         Way { via: self.parts.directory.relay_to(node.id), address: node.grpc_address.clone() }
     }
 
-    fn close_unused_tunnels(&self) {
-        for channels in [&self.support, &self.channels, &self.snapshots.channels] {
-            channels.close_idle_tunnels();
+    fn close_unused_connections(&self) {
+        // A probe that had to connect first would misjudge the distance.
+        self.support.close_idle_tunnels();
+        for channels in [&self.channels, &self.snapshots.channels, &self.ungreeted] {
+            channels.close_idle();
         }
         self.timestamps.close_old_tunnels(|way| self.way_to(&way.address) == *way);
     }
@@ -390,7 +392,7 @@ impl Transport for GrpcTransport {
         deadline: Moment,
     ) -> BoxFuture<'static, Result<(), TransportError>> {
         // Probes never stop, so this needs no timer of its own.
-        self.close_unused_tunnels();
+        self.close_unused_connections();
         let Some(address) = self.parts.directory.address_of(node) else {
             return std::future::ready(Err(TransportError::UnknownAddress)).boxed();
         };
@@ -413,7 +415,8 @@ impl Transport for GrpcTransport {
         let Some(info) = directory.nodes.get(&node) else {
             return std::future::ready(Err(TransportError::UnknownAddress)).boxed();
         };
-        let (channels, way) = (self.channels.clone(), self.way_to_node(info));
+        let channels = if matches!(query, Query::Health) { &self.support } else { &self.channels };
+        let (channels, way) = (channels.clone(), self.way_to_node(info));
         let cluster = self.parts.identity.cluster().get();
         let call = self
             .parts

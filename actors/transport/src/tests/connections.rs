@@ -7,9 +7,13 @@ use futures::StreamExt;
 use h2::client::SendRequest;
 use http_body::Body as _;
 use std::io::Write;
+use std::sync::atomic::AtomicU64;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tonic::body::Body;
 use tonic::codegen::http;
+use troupe_runtime::env::Clock;
+use troupe_runtime::observe::Query;
+use troupe_types::UnixMillis;
 
 /// A client's preface and its empty settings.
 const HELLO: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
@@ -252,4 +256,32 @@ async fn many_cancellations_may_arrive_at_once() {
     input.extend((1..200).step_by(2).flat_map(|id| get(id).into_iter().chain(cancel(id))));
     assert!(!send_and_wait_for_close(&net, &input).contains("too_many_resets"));
     assert_eq!(net.there.served.load(Ordering::SeqCst), 0, "none of them is served");
+}
+
+/// The real clock, plus seconds that a test has skipped.
+struct Skipping(Arc<dyn Clock>, AtomicU64);
+
+impl Clock for Skipping {
+    fn now(&self) -> Moment {
+        self.0.now().after(Duration::from_secs(self.1.load(Ordering::SeqCst)))
+    }
+
+    fn unix(&self) -> UnixMillis {
+        self.0.unix()
+    }
+}
+
+/// Regression: a node kept two connections, which it pinged, to every node that it had ever asked or sent a snapshot.
+#[actix::test]
+async fn a_connection_for_rare_calls_is_closed_once_it_is_idle() {
+    let net = Net::start();
+    let clock = Arc::new(Skipping(net.env.clock.clone(), AtomicU64::new(0)));
+    let env = net.env.clone().with(|it| it.clock = clock.clone());
+    let transport = GrpcTransport::start(LinkParts { env, ..net.parts.clone() }, ActorId(0));
+    transport.inspect(NodeId(2), Query::Trace(1), net.deadline(60_000)).await.unwrap();
+    assert!(net.directory_there.presence(NodeId(1)).is_some());
+    clock.1.store(11, Ordering::SeqCst);
+    // A probe of any node tidies up.
+    transport.probe(NodeId(9), None, net.deadline(60_000)).await.unwrap_err();
+    until("the connection ends", || net.directory_there.has_hung_up(NodeId(1))).await;
 }

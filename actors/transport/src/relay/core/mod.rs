@@ -8,9 +8,11 @@
 //! ```
 //! A trial probes the current path and a few relays side by side. A relay in trouble gets one too.
 //! Each node decides only for the connections that it opens, so nodes need not agree.
+mod overload;
 mod peer;
 mod way;
 
+use overload::Overload;
 use peer::Peer;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -31,11 +33,10 @@ const BUDGET: usize = 16;
 /// One round trip would miss most losses, so a probe of a link in doubt makes several. These are the
 /// most for one probe, and for all of a tick.
 const TRIPS: (usize, usize) = (24, 96);
-/// A node is overloaded if over two thirds of its links are this much slower than usual. Slow probes then say
-/// nothing about a link, and more of them would add to the load.
-const QUEUED: Duration = Duration::from_millis(5);
-/// Fewer links do not show what is typical.
-const MIN_LINKS: usize = 3;
+/// The most trials at a time for each kind of [`peer::Trouble`]. A slow link is often a sign of load, and dead
+/// nodes can take turns.
+const TRIALS: [usize; 3] = [BUDGET, 2, 1];
+const TRIALS_IN_OVERLOAD: [usize; 3] = [1, 0, 1];
 /// A node watches those that it connects to, but at least this many, so that it knows some relays.
 const MIN_WATCHED: usize = 16;
 
@@ -64,6 +65,7 @@ pub enum Output {
 pub struct PathCore {
     peers: BTreeMap<NodeId, Peer>,
     borders: Vec<BTreeSet<NodeId>>,
+    overload: Overload,
 }
 
 impl PathCore {
@@ -80,7 +82,8 @@ impl PathCore {
         others: &BTreeSet<NodeId>,
         doubted: &BTreeSet<NodeId>,
     ) -> Vec<Output> {
-        let (mut out, is_overloaded) = (Vec::new(), self.is_overloaded());
+        let is_overloaded = self.overload.update(self.peers.values().filter_map(Peer::delay), now);
+        let mut out = Vec::new();
         self.watch(others, doubted, &mut out);
         if !is_overloaded {
             self.hasten(now, doubted);
@@ -95,7 +98,9 @@ impl PathCore {
         let relays = self.relays();
         self.begin_trials(now, relays.first().map(|(distance, _)| *distance), is_overloaded);
         let links = u32::try_from(self.peers.len()).unwrap_or(u32::MAX).max(ROUTINE_LINKS);
-        let (mut probes, pause) = (Vec::new(), ROUTINE_INTERVAL * links / ROUTINE_LINKS);
+        // Few probes are no burden, and a cut must still be found.
+        let stretch = if is_overloaded && links > ROUTINE_LINKS { 2 } else { 1 };
+        let (mut probes, pause) = (Vec::new(), ROUTINE_INTERVAL * stretch * links / ROUTINE_LINKS);
         for to in self.due(now) {
             let Some(peer) = self.peers.get_mut(&to) else { continue };
             peer.recruit(2 * relays.len(), |turn| {
@@ -106,9 +111,10 @@ impl PathCore {
                     |relay| self.borders.iter().all(|it| !it.contains(&to) || it.contains(&relay));
                 Some(relays[place].1).filter(|relay| *relay != to && is_inside(*relay))
             });
-            let is_routine = peer.via().is_none() && !peer.is_on_trial();
+            let is_routine = (peer.via().is_none() || is_overloaded) && !peer.is_on_trial();
             // A distance takes several probes, and a node that has just started needs it soon.
-            let pause = if peer.round_trip().is_some() { pause } else { ROUTINE_INTERVAL };
+            let pause =
+                if peer.round_trip().is_some() || is_overloaded { pause } else { ROUTINE_INTERVAL };
             peer.next_probe = if is_routine { now.after(pause) } else { now };
             let is_in_doubt = !is_routine || doubted.contains(&to);
             let trips = if is_in_doubt && !is_overloaded { TRIPS.0 } else { 1 };
@@ -135,12 +141,6 @@ impl PathCore {
     /// Returns the round trip without load to each node that has been measured, on the path in use.
     pub fn round_trips(&self) -> impl Iterator<Item = (NodeId, Duration)> {
         self.peers.iter().filter_map(|(id, peer)| Some((*id, peer.round_trip()?)))
-    }
-
-    fn is_overloaded(&self) -> bool {
-        let delays = Vec::from_iter(self.peers.values().filter_map(Peer::delay));
-        let slow = delays.iter().filter(|delay| **delay >= QUEUED).count();
-        delays.len() >= MIN_LINKS && slow * 3 > delays.len() * 2
     }
 
     fn watch(
@@ -181,15 +181,23 @@ impl PathCore {
     }
 
     fn begin_trials(&mut self, now: Moment, nearest: Option<Duration>, is_overloaded: bool) {
-        let running = self.peers.values().filter(|peer| peer.is_on_trial());
-        let has_review = running.clone().any(|peer| !peer.is_in_trouble(now));
-        let room = BUDGET.saturating_sub(running.count());
-        let waiting = self.peers.values_mut().filter(|it| it.wants_trial(now));
-        let mut waiting = Vec::from_iter(waiting.filter(|it| !is_overloaded || it.has_losses()));
-        // Dead nodes are always in trouble, and must not keep others waiting.
-        waiting.sort_by_key(|peer| peer.vain_trials);
-        let has_room = waiting.len() < room;
-        waiting.into_iter().take(room).for_each(|peer| peer.begin_trial(now));
+        let most = if is_overloaded { TRIALS_IN_OVERLOAD } else { TRIALS };
+        let (mut running, mut has_review) = ([0; 3], false);
+        let wanted = self.peers.values_mut().filter(|it| it.is_on_trial() || it.wants_trial(now));
+        let mut wanted = Vec::from_iter(wanted);
+        wanted.sort_by_key(|peer| (!peer.is_on_trial(), peer.vain_trials));
+        for peer in wanted {
+            let kind = peer.trouble() as usize;
+            let fits = running[kind] < most[kind] && running.iter().sum::<usize>() < BUDGET;
+            match peer.is_on_trial() {
+                true if is_overloaded && !fits => peer.abandon_trial(),
+                false if fits => peer.begin_trial(now),
+                true | false => {}
+            }
+            running[kind] += usize::from(peer.is_on_trial());
+            has_review |= peer.is_on_trial() && !peer.is_in_trouble(now);
+        }
+        let has_room = running.iter().sum::<usize>() < BUDGET;
         if let Some(nearest) = nearest.filter(|_| has_room && !has_review && !is_overloaded) {
             let due = self.peers.values_mut();
             let due = due.filter_map(|peer| Some((peer.wants_review(now, nearest)?, peer)));

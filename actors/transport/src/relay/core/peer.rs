@@ -10,6 +10,8 @@ const TRIAL_PATIENCE: Duration = Duration::from_secs(4);
 /// Other nodes may be waiting for a trial.
 const MAX_TRIAL: Duration = Duration::from_secs(20);
 const TRIAL_PAUSE: Duration = Duration::from_secs(1);
+/// After this many vain trials in a row, the node is probably dead.
+const EAGER_TRIALS: u32 = 2;
 /// How often a path that has always been slow is compared with others.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(600);
 /// The pause after a review in which no relay answered.
@@ -17,6 +19,14 @@ const REVIEW_RETRY: Duration = Duration::from_secs(10);
 /// How long a relay stays after it was last needed. Doubles each time the link fails again soon.
 const MIN_HOLD: Duration = Duration::from_secs(4);
 const MAX_HOLD: Duration = Duration::from_secs(64);
+
+/// The likely reason for a trial.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Trouble {
+    Cut,
+    Slow,
+    Dead,
+}
 
 /// A comparison of the current path with some through other nodes.
 #[derive(Debug)]
@@ -70,8 +80,12 @@ impl Peer {
         self.direct.delay()
     }
 
-    pub(super) fn has_losses(&self) -> bool {
-        self.current().has_losses()
+    pub(super) fn trouble(&self) -> Trouble {
+        match self.current().has_losses() {
+            false => Trouble::Slow,
+            true if self.vain_trials < EAGER_TRIALS => Trouble::Cut,
+            true => Trouble::Dead,
+        }
     }
 
     /// Returns the round trip to the node if it could be a relay for others.
@@ -95,6 +109,10 @@ impl Peer {
         }
         self.trial =
             Some(Trial { rivals: Vec::new(), began: now, ends: now.after(TRIAL_PATIENCE) });
+    }
+
+    pub(super) fn abandon_trial(&mut self) {
+        self.trial = None;
     }
 
     /// Replaces the rivals that do not answer, by calling `candidate` at most `tries` times.
@@ -123,7 +141,12 @@ impl Peer {
     /// Chooses the path from the probes so far.
     pub(super) fn decide(&mut self, now: Moment) {
         self.release_relay(now);
-        let Some(mut trial) = self.trial.take() else { return };
+        let Some(mut trial) = self.trial.take() else {
+            if self.vain_trials > 0 && !self.is_in_trouble(now) {
+                self.vain_trials = 0;
+            }
+            return;
+        };
         let winners =
             trial.rivals.iter().enumerate().filter(|(_, it)| it.beats(self.current(), now));
         if let Some((winner, _)) = winners.min_by_key(|(_, it)| it.distance()) {

@@ -246,9 +246,38 @@ fn an_overloaded_node_looks_for_relays_only_where_probes_are_lost() {
     model.run(10, |_, _| Up(20));
     model.probes = 0;
     assert_eq!(model.run(50, |_, _| Lossy(20, 30)), []);
-    assert!(model.probes <= 50 * 18, "{}", model.probes);
+    assert!(model.probes <= 50 * 9, "{}", model.probes);
     let cut = |a, b| if (a, b) == (1, TARGET) { Silent } else { Up(20) };
-    assert!(matches!(model.run(12, cut)[..], [(TARGET, Some(_))]));
+    assert!(matches!(model.run(15, cut)[..], [(TARGET, Some(_))]));
+}
+
+/// Regression: every node tried relays to all dead nodes at once, each with a new connection.
+#[test]
+fn a_dead_zone_costs_few_probes_and_a_node_that_returns_is_still_relayed() {
+    let mut model = Model::new(30, 0);
+    model.run(20, lan(Up(1)));
+    let dead = |a, b| if a % 3 == TARGET || b % 3 == TARGET { Refused } else { Up(1) };
+    model.run(90, dead);
+    model.probes = 0;
+    model.run(100, dead);
+    assert!(model.probes <= 100 * 40, "{}", model.probes);
+    assert!(matches!(model.run(20, lan(Refused))[..], [(TARGET, Some(_))]));
+    // The others have answered for long enough to be tried at once.
+    let cut = |a, b| if a == 1 && [TARGET, 5].contains(&b) { Refused } else { Up(1) };
+    assert!(matches!(model.run(6, cut)[..], [(5, Some(_))]));
+}
+
+/// Regression: each lull began sixteen trials, which went on for up to 20 seconds.
+#[test]
+fn an_overload_that_comes_and_goes_or_loses_probes_causes_few_trials() {
+    let mut model = Model::new(30, 0);
+    model.run(20, lan(Up(1)));
+    model.probes = 0;
+    for _ in 0..10 {
+        model.run(6, |a, b| if (a + b) % 5 == 0 { Silent } else { Up(300) });
+        model.run(4, lan(Up(1)));
+    }
+    assert!(model.probes <= 100 * 40, "{}", model.probes);
 }
 
 #[test]

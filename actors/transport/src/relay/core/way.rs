@@ -116,7 +116,7 @@ impl Way {
     /// Returns how much longer the latest answer took than the path's length and jitter explain.
     pub(super) fn delay(&self) -> Option<Duration> {
         let latest = self.samples.iter().rev().take(RECENT).find_map(Sample::round_trip)?;
-        Some(latest.saturating_sub(self.length()? * 5 / 4))
+        Some(latest.saturating_sub(self.length().or_else(|| self.distance())? * 5 / 4))
     }
 
     /// Returns whether a recent probe was lost.
