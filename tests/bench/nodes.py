@@ -155,7 +155,25 @@ class Run:
 
     def is_balanced(self) -> bool:
         counts = [it["regions"] or 0 for it in self.stores()]
-        return len(counts) == len(self.nodes) and min(counts) >= 0.8 * statistics.mean(counts) > 0
+        # The smallest Store may lag for long, because PD spares one that has been slow.
+        return len(counts) == len(self.nodes) and min(counts) > 0 and max(counts) <= 1.25 * statistics.mean(counts)
+
+    def insist(self, method: str, path: str, body: object = None) -> None:
+        """Repeats a call to PD, which a saturated machine may not answer in time."""
+
+        def succeeds() -> bool:
+            with contextlib.suppress(*FAILURES):
+                self.nodes[0].call(method, path, body)
+                return True
+            self.nodes[0].local.used = 0
+            return False
+
+        if not happens(succeeds, 120):
+            raise SystemExit(f"{method} {path} keeps failing")
+
+    def set_balancing(self, is_on: bool) -> None:
+        for name in ("balance-regions", "balance-leaders"):
+            self.insist("PUT", f"/v1/schedulers/{name}", {"enabled": is_on})
 
     def wait(self, what: str, condition) -> None:
         began = time.monotonic()
@@ -167,6 +185,7 @@ class Run:
 
     def measure(self, title: str, nodes: list[Member]) -> None:
         # The last moves end, and their Regions fall asleep.
+        self.set_balancing(is_on=False)
         time.sleep(self.options.seconds)
         self.load.take()
         before, packets, began = [node.totals() for node in nodes], tcp_packets(), time.monotonic()
@@ -179,6 +198,7 @@ class Run:
         usual: tuple[object, ...] = f"{statistics.median(cpu):.1%}", round(statistics.median(messages)), round(packets / seconds / len(nodes))
         usual += round(sockets), round(memory)
         row(title, *usual, f"{sum(pd):.2%}", *self.load.take())
+        self.set_balancing(is_on=True)
 
     def grow(self) -> None:
         for size in self.options.sizes:
@@ -202,10 +222,10 @@ class Run:
     def shrink(self) -> None:
         leaving = {it["id"] for it in self.stores() if it["node"] > 3}
         for store in leaving:
-            self.nodes[0].call("PATCH", f"/v1/stores/{store}", {"state": "leaving"})
+            self.insist("PATCH", f"/v1/stores/{store}", {"state": "leaving"})
         self.wait("shrinking to 3 nodes", lambda: leaving <= {it["id"] for it in self.stores() if it["regions"] == 0})
         for store in leaving:
-            self.nodes[0].call("DELETE", f"/v1/stores/{store}")
+            self.insist("DELETE", f"/v1/stores/{store}")
         for node in self.nodes[3:]:
             node.kill()
         self.measure("3 again", self.nodes[:3])

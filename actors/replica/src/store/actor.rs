@@ -543,10 +543,8 @@ impl ActorBehavior for Store {
             StoreMessage::StopStore { within, reply } => self.stop(within, reply, cx),
             StoreMessage::PeerStarted(region) => self.on_peer_started(region),
             StoreMessage::RangesChanged(events) => self.on_ranges_changed(events, cx),
-            StoreMessage::SupportChanged => {
-                self.report_silent(cx);
-                self.on_support_changed(cx);
-            }
+            StoreMessage::SupportChanged => self.on_support_changed(None, cx),
+            StoreMessage::StandingChanged(stores) => self.on_support_changed(Some(&stores), cx),
             StoreMessage::FoundSick => self.shed_leaders(),
             StoreMessage::CatchUpPostponed(region) => self.on_catch_up_postponed(region, cx),
             StoreMessage::ReportAll => {

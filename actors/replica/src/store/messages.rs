@@ -10,7 +10,7 @@ use troupe_transport::OutgoingSnapshot;
 use troupe_types::pd::RegionReport;
 use troupe_types::raft_message::RaftEnvelope;
 use troupe_types::request::RegionResult;
-use troupe_types::{LogIndex, PeerId, RegionEpoch, RegionError, RegionId};
+use troupe_types::{LogIndex, PeerId, RegionEpoch, RegionError, RegionId, StoreId};
 
 /// The message type of a Store.
 #[derive(Debug)]
@@ -53,8 +53,11 @@ pub enum StoreMessage {
     StopStore { within: Duration, reply: ReplyTo<()> },
     /// Apply → Store: replicas were created, changed their ranges or were absorbed.
     RangesChanged(Vec<MapChange>),
-    /// Support → Store: a Store has lost or regained support, so replicas may have to wake.
+    /// Support → Store: this Store has stalled or recovered, so replicas may have to wake.
     SupportChanged,
+    /// Support → Store: these Stores have lost or regained support, so the replicas of their Regions may
+    /// have to wake.
+    StandingChanged(BTreeSet<StoreId>),
     /// RegionPeer → Store: the leader has fallen asleep although a follower needs a snapshot, and
     /// joins the wake queue.
     CatchUpPostponed(RegionId),
@@ -93,6 +96,7 @@ impl Message for StoreMessage {
             Self::PeerStarted(_) => ("PeerStarted", Must),
             Self::RangesChanged(_) => ("RangesChanged", Must),
             Self::SupportChanged => ("SupportChanged", Must),
+            Self::StandingChanged(_) => ("StandingChanged", Must),
             Self::CatchUpPostponed(_) => ("CatchUpPostponed", Must),
             Self::ReportAll => ("ReportAll", Ask),
             Self::LogsDurable { .. } => ("LogsDurable", Must),

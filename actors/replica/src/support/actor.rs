@@ -96,9 +96,12 @@ impl Support {
                 Output::Answer(waiter, answer) => waiter.send(answer),
                 Output::Save(promises) => self.save(&promises, cx),
                 Output::Publish { view, affects_replicas } => {
-                    self.parts.shared.store(view);
+                    let before = self.parts.shared.swap(view.clone());
                     if affects_replicas {
-                        self.parts.store.cast(StoreMessage::SupportChanged);
+                        self.parts.store.cast(match before.changed_stores(&view) {
+                            Some(stores) => StoreMessage::StandingChanged(stores),
+                            None => StoreMessage::SupportChanged,
+                        });
                     }
                 }
             }

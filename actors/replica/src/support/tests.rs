@@ -1,5 +1,5 @@
 //! Tests of one Store's support core. `tests/simulated/leases/` attacks whole groups of them.
-use super::core::{Input, Output, Promises, SupportCore, TICKS};
+use super::core::{Input, Output, Promises, SupportCore, SupportView, TICKS};
 use std::time::Duration;
 use troupe_types::raft_message::DiskRoom;
 use troupe_types::support::{SupportAnswer, SupportEpoch, SupportRequest};
@@ -216,4 +216,32 @@ fn a_new_neighbour_that_answers_but_does_not_ask_yet_is_not_silent() {
     rig.is_answered = false;
     rig.tick(TICKS + 1);
     assert!(rig.core.view().is_silent(OTHER));
+}
+
+/// Regression: each change was shown to every replica that was awake, whatever its Region's Stores.
+#[test]
+fn a_change_names_only_the_stores_that_it_concerns() {
+    let mut core = SupportCore::new(StoreId(1), Duration::from_secs(1), Promises::new(), Moment(0));
+    for input in [Input::<()>::Tick((2..30).map(StoreId).collect()), Input::Flush] {
+        core.step(Moment(0), input, &mut Vec::new());
+    }
+    let changed = |edit: fn(&mut SupportView)| {
+        let mut view = SupportView::clone(&core.view());
+        edit(&mut view);
+        core.view().changed_stores(&view).map(|it| Vec::from_iter(it.iter().map(|it| it.get())))
+    };
+    assert_eq!(
+        changed(|it| it.supporters.get_mut(&StoreId(5)).unwrap().is_heard = false),
+        Some(vec![5])
+    );
+    assert_eq!(
+        changed(|it| it.supported.get_mut(&StoreId(6)).unwrap().is_missed = true),
+        Some(vec![6])
+    );
+    assert_eq!(
+        changed(|it| it.supporters.get_mut(&StoreId(5)).unwrap().misses.push(StoreId(7))),
+        Some(vec![7])
+    );
+    assert_eq!(changed(|it| _ = it.supporters.remove(&StoreId(8))), Some(vec![8]));
+    assert_eq!(changed(|it| it.is_stalled = true), None);
 }

@@ -9,10 +9,11 @@ use crate::router::PeerHandle;
 use crate::store::recovery;
 use crate::store::wake::{LONGEST_CATCH_UP, Stage};
 use crate::support::SupportView;
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use troupe_runtime::cell::Cx;
-use troupe_types::{LogIndex, Moment, Peer, RegionId, SYSTEM_REGION};
+use troupe_types::{LogIndex, Moment, Peer, RegionId, SYSTEM_REGION, StoreId};
 
 /// The time between two turns, and the number of replicas that a turn of waking looks at.
 const TURN: Duration = Duration::from_millis(5);
@@ -49,9 +50,20 @@ impl Store {
     }
 
     /// Shows the change to the replicas that are awake, and searches the others for any it concerns.
-    pub(super) fn on_support_changed(&mut self, cx: &mut Cx<'_, Self>) {
+    /// A large cluster has changes all the time, and most concern few Regions: those on `stores`.
+    pub(super) fn on_support_changed(
+        &mut self,
+        stores: Option<&BTreeSet<StoreId>>,
+        cx: &mut Cx<'_, Self>,
+    ) {
+        self.report_silent(cx);
+        let is_concerned = |handle: &PeerHandle| {
+            let Some((stores, delegate)) = stores.zip(handle.view.delegate()) else { return true };
+            let mut peers = delegate.region.peers.iter().chain(&delegate.leader);
+            peers.any(|peer| stores.contains(&peer.store))
+        };
         // This message wakes a replica that falls asleep just now, which the search could miss.
-        for handle in self.parts.router.awake() {
+        for handle in self.parts.router.awake().into_iter().filter(is_concerned) {
             let _ = handle.mailbox.tell(PeerMessage::SupportChanged);
         }
         self.search_sleepers(cx);

@@ -224,6 +224,25 @@ impl SupportView {
         members.iter().filter(is_before).map(|_| 1).sum()
     }
 
+    /// Returns the Stores whose standing differs in `other`, or `None` if that concerns every Region.
+    pub(in crate::support) fn changed_stores(&self, other: &Self) -> Option<BTreeSet<StoreId>> {
+        let mut changed = BTreeSet::new();
+        for store in
+            [self, other].iter().flat_map(|it| it.supporters.keys().chain(it.supported.keys()))
+        {
+            if self.narrowed_to(&[*store]).differs(&other.narrowed_to(&[*store])) {
+                changed.insert(*store);
+            }
+            let [old, new] = [self, other].map(|view| {
+                BTreeSet::from_iter(
+                    view.supporters.get(store).into_iter().flat_map(|it| &it.misses),
+                )
+            });
+            changed.extend(old.symmetric_difference(&new).copied());
+        }
+        (self.is_stalled == other.is_stalled).then_some(changed)
+    }
+
     /// Returns whether replicas would act differently on `other`. Space for snapshots is ignored,
     /// because it changes constantly. PD's requests for reports wake the leaders that wait for it.
     pub(super) fn differs(&self, other: &Self) -> bool {
