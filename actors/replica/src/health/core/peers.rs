@@ -15,8 +15,9 @@ const VISITED: usize = 2;
 /// the most questions for one peer, and for all together.
 const QUESTIONS: (usize, usize) = (8, 32);
 const QUESTIONS_IN_DOUBT: (usize, usize) = (64, 128);
-/// An answer that is this late ends a series. It has either found a loss, or a queue that more questions
-/// would lengthen.
+/// Doubts about more peers than this suggest overload. A series of questions then ends with an answer
+/// that is `QUEUED` late, because more would lengthen the queue.
+const FEW_DOUBTS: usize = 4;
 const QUEUED: Duration = Duration::from_millis(5);
 /// An answer that is this late raises doubts. TCP takes at least 200 ms to repair a loss.
 const DOUBTFUL: Duration = Duration::from_millis(150);
@@ -185,8 +186,9 @@ impl Peers {
         }
         let mut asks_again = false;
         if peer.asked_at == Some(sent) {
-            let is_prompt = peer.delay_of(now.since(sent)) < QUEUED;
-            asks_again = peer.questions_left > 0 && (is_prompt || peer.probation.is_on());
+            let is_overloaded =
+                self.doubted.len() > FEW_DOUBTS && peer.delay_of(now.since(sent)) >= QUEUED;
+            asks_again = peer.questions_left > 0 && (!is_overloaded || peer.probation.is_on());
             peer.questions_left = peer.questions_left.saturating_sub(1);
             peer.asked_at = asks_again.then_some(now);
         }
