@@ -241,6 +241,7 @@ def main() -> None:
     parser.add_argument("--patience", type=int, default=7200, help="the seconds that each step may take")
     parser.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", help="a setting for every node")
     options = parser.parse_args()
+    options.troupe = options.troupe.absolute()
     if options.sizes != sorted(options.sizes) or any(size <= 0 or size % len(ZONES) for size in options.sizes):
         parser.error("--sizes must be ascending multiples of 3")
     if options.regions < 2 or options.regions % 2 or options.seconds <= 0:
