@@ -12,7 +12,7 @@ step "choose among near and far nodes"
 python3 -m unittest test_choice test_nearest
 
 step "use every call, and lose chosen requests and replies in a proxy"
-python3 -m unittest test_calls test_lost_messages
+python3 -m unittest test_calls test_lost_messages test_asyncio
 
 step "kill nodes during transfers, a watch, a scan and a lock"
 python3 -m unittest test_kills

@@ -7,16 +7,18 @@ import unittest
 from decimal import Decimal
 from itertools import islice
 
-from cluster import DOWN, URLS
+from cluster import DOWN, URLS, wait_until
 from troupe import (
     Client,
     Error,
     Folder,
+    HoldLost,
     LockLost,
     OutcomeUnknown,
     Refused,
     Row,
     TimedOut,
+    document,
 )
 from troupe.encoding import loads
 
@@ -121,6 +123,62 @@ class Calls(unittest.TestCase):
         self.assertEqual(merged.value, b'{"total":12345678901234586.99,"1":[true,null]}')
         self.assertRaises(ValueError, self.db.patch, self.key + "0", {"total": Decimal("NaN")})
         self.assertEqual(loads(b"1e99999999999999999999"), float("inf"))
+
+    def test_documents_are_stored_as_json_and_come_back_exact(self):
+        order = {"name": "é\"", "total": Decimal("12345678901234586.90"), "lines": [1, 2.5, None], "b64": "AA=="}
+        watch = self.db.watch(key=self.key)
+        self.db.put(self.key, order)
+        row = self.db.get(self.key)
+        self.assertEqual(row.value.decode(), '{"name":"é\\"","total":12345678901234586.90,"lines":[1,2.5,null],"b64":"AA=="}')
+        self.assertEqual(row.json(decimals=True), order)
+        self.assertEqual(next(watch).json(decimals=True), order)
+        # Without `decimals`, a document that is written back still keeps its digits.
+        self.db.transact(lambda txn: txn.put(self.key, txn.get(self.key).json()))
+        self.assertEqual(self.db.get(self.key).value, row.value)
+        [found] = self.db.query({"from": {"prefix": self.key}, "select": ["json.total"]}, decimals=True)
+        self.assertEqual((type(found["json.total"]), found["json.total"]), (Decimal, order["total"]))
+        for value, stored in ((7, b"7"), ([], b"[]"), ({}, b"{}"), (False, b"false"), ("text", b"text")):
+            self.db.put(self.key, value)
+            self.assertEqual(self.db.get(self.key).value, stored)
+        self.assertRaises(ValueError, self.db.get(self.key).json)
+        self.assertRaises(TypeError, self.db.put, self.key, {"name": b"pen"})
+        self.assertRaises(ValueError, self.db.put, self.key, [float("nan")])
+
+    def test_the_encodings_of_the_json_api_still_work_as_values(self):
+        for value, stored in (({"hex": "00ff"}, b"\0\xff"), ({"b64": "AP8="}, b"\0\xff"), ({"json": [1]}, b"[1]")):
+            with self.assertWarnsRegex(UserWarning, "troupe.document") as warned:
+                self.db.put(self.key, value)
+            self.assertEqual((self.db.get(self.key).value, warned.filename), (stored, __file__))
+            self.db.put(self.key, document(value))
+            self.assertEqual(self.db.get(self.key).json(), value)
+
+    def test_scans_and_listings_stop_at_their_limit(self):
+        self.db.txn([{"put": {"key": f"{self.key}{n}", "value": str(n)}} for n in range(5)])
+        for limit in (0, 1, 3, 5, 9):
+            for read in (self.db.scan, self.db.listing):
+                self.assertEqual([row.json() for row in read(self.key, limit=limit, page_size=2)], [0, 1, 2, 3, 4][:limit])
+        last = self.db.transact(lambda txn: [row.json() for row in txn.scan(self.key, reverse=True, limit=2)])
+        self.assertEqual(last, [4, 3])
+        self.assertRaises(ValueError, self.db.scan, self.key, limit=-1)
+
+    def test_held_rows_come_back_unless_the_block_commits(self):
+        jobs, done = self.key + "jobs/", self.key + "done"
+        with self.db.take(jobs, wait=0.05, hold=60) as job:
+            self.assertEqual((job.rows, job.get(done)), ([], None))
+        self.db.put(jobs + "1", "job")
+        with self.assertRaises(KeyError), self.db.take(jobs, hold=600) as job:
+            job.put(done, "half")
+            self.assertEqual(self.db.take(jobs), [])
+            raise KeyError
+        with self.assertRaises(HoldLost), self.db.take(jobs, wait=30, hold=0.5) as job:
+            wait_until("the hold ends", lambda: self.db.request("GET", f"/v1/txns/{job.id}")["state"] != "open")
+            job.put(done, "late")
+        self.assertIsNone(self.db.get(done))
+        with self.db.take(jobs, wait=30, hold=600) as job:
+            job.keepalive()
+            job.put(done, job.rows[0].value)
+        self.assertEqual([(row.key.decode(), row.value) for row in self.db.scan(self.key)], [(done, b"job")])
+        self.assertRaises(ValueError, self.db.take, jobs, hold=1, idempotency_key="a")
 
     def test_a_token_needs_tls_unless_every_node_is_on_loopback(self) -> None:
         # Creating a client opens no connection.

@@ -17,7 +17,7 @@ from proxy import (
     spoil,
     stay_silent,
 )
-from troupe import Client, Error, LockLost, OutcomeUnknown, TimedOut
+from troupe import Client, Error, HoldLost, LockLost, OutcomeUnknown, TimedOut
 from troupe.lock import _now
 
 TXN, OPS, COMMIT, ROLLBACK = "POST /v1/txn$", "/ops$", "/commit$", "DELETE /v1/txns/"
@@ -68,6 +68,16 @@ class LostMessages(unittest.TestCase):
         self.assertEqual(self.db.txn(self.add).results[0]["value"], b"1")
         self.assertIn(b'"repeated":true', self.proxy.deliver_late())
         self.assertEqual(self.count(), 1)
+
+    def test_a_held_job_is_done_once_whichever_message_is_lost(self):
+        self.direct.put(self.key + "jobs/1", "job")
+        self.proxy.once("/take$", lose_reply)
+        self.proxy.once(COMMIT, lose_request, lose_reply)
+        with self.assertRaises(HoldLost), self.db.take(self.key + "jobs/", wait=60, hold=2) as job:
+            job.add(self.key, len(job.rows))
+        with self.db.take(self.key + "jobs/", wait=60, hold=60) as job:
+            job.add(self.key, len(job.rows))
+        self.assertEqual((self.count(), self.direct.take(self.key + "jobs/")), (1, []))
 
     def test_a_silent_node_is_left_for_the_next(self):
         self.proxy.once(TXN, stay_silent)

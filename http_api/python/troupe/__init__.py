@@ -1,17 +1,27 @@
 """A client for Troupe's JSON API. See docs/using/python.md."""
 
+from .aio import AsyncClient, AsyncHold, AsyncLock, AsyncTransaction, AsyncWatch
 from .client import Client, TxnResult
-from .errors import Error, LockLost, OutcomeUnknown, Refused, TimedOut
+from .encoding import document
+from .errors import Error, HoldLost, LockLost, OutcomeUnknown, Refused, TimedOut
 from .lock import Lock
+from .queues import Hold
 from .rows import Folder, Row, Scan
 from .transaction import Transaction
 from .watch import Event, Watch
 
 __all__ = [
+    "AsyncClient",
+    "AsyncHold",
+    "AsyncLock",
+    "AsyncTransaction",
+    "AsyncWatch",
     "Client",
     "Error",
     "Event",
     "Folder",
+    "Hold",
+    "HoldLost",
     "Lock",
     "LockLost",
     "OutcomeUnknown",
@@ -22,4 +32,5 @@ __all__ = [
     "Transaction",
     "TxnResult",
     "Watch",
+    "document",
 ]

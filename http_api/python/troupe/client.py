@@ -4,17 +4,29 @@ import os
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from itertools import islice
 from pathlib import Path
-from typing import Literal
+from typing import Literal, Self, overload
 from urllib.parse import quote
 
-from .encoding import Data, Json, duration, given, patch_step, to_bytes, with_bytes
+from . import queues
+from .encoding import (
+    Data,
+    Json,
+    Value,
+    duration,
+    given,
+    patch_step,
+    storable,
+    to_bytes,
+    with_bytes,
+)
 from .errors import Error
 from .lock import Lock, hold
 from .nodes import Nodes
 from .retries import Sender, log
-from .rows import Folder, Row, Scan, found, pages, rows_of, version_of
+from .rows import Folder, Row, Scan, found, page_limit, pages, rows_of, version_of
 from .transaction import Transaction, run, settle
 from .watch import Watch
 
@@ -61,6 +73,12 @@ class Client:
         )
         self._sender = Sender(nodes, timeout, attempt_timeout)
 
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
     def close(self) -> None:
         """Closes the idle connections, and ends the measurements of round trips that are under way."""
         self._sender.nodes.close()
@@ -69,9 +87,9 @@ class Client:
         """Reads a key, now or as of the version `at`."""
         return found(self._get(key, at)["items"][0])
 
-    def put(self, key: Data, value: Data, *, ttl: float | None = None, idempotency_key: str | None = None) -> int:
-        """Writes a key, and returns its new version."""
-        put = given(key=key, value=value, ttl=duration(ttl))
+    def put(self, key: Data, value: Value, *, ttl: float | None = None, idempotency_key: str | None = None) -> int:
+        """Writes a key, and returns its new version. A dict, a list or a number is stored as JSON."""
+        put = given(key=key, value=storable(value), ttl=duration(ttl))
         return int(self._sender.keyed("/v1/txn", {"then": [{"put": put}]}, idempotency_key)["version"])
 
     def delete(self, key: Data, *, idempotency_key: str | None = None) -> None:
@@ -133,23 +151,30 @@ class Client:
         end: Data | None = None,
         reverse: bool = False,
         at: int | None = None,
+        limit: int | None = None,
         page_size: int = 1000,
     ) -> Scan:
-        """Iterates over the keys with `prefix`, or from `start` up to but excluding `end`."""
-        body = given(prefix=prefix, start=start, end=end, reverse=reverse, at=_text(at), limit=page_size, enc="b64")
-        return Scan(lambda cursor: self._read("/v1/kv/scan", body | given(cursor=cursor)))
+        """Iterates over the keys with `prefix`, or from `start` up to but excluding `end`; at most `limit` of them."""
+        size = page_limit(page_size, limit)
+        body = given(prefix=prefix, start=start, end=end, reverse=reverse, at=_text(at), limit=size, enc="b64")
+        return Scan(lambda cursor: self._read("/v1/kv/scan", body | given(cursor=cursor)), limit)
 
-    def listing(self, prefix: Data = "", *, delimiter: Data = "/", page_size: int = 1000) -> Iterator[Row | Folder]:
+    def listing(
+        self, prefix: Data = "", *, delimiter: Data = "/", limit: int | None = None, page_size: int = 1000
+    ) -> Iterator[Row | Folder]:
         """Iterates over one level below `prefix`, in key order. Keys with a further `delimiter` form folders."""
-        body = given(prefix=prefix or None, delimiter=delimiter, limit=page_size, enc="b64")
-        for page in pages(lambda cursor: self._read("/v1/kv/scan", body | given(cursor=cursor))):
-            entries: list[Row | Folder] = [*rows_of(page), *map(Folder, page["folders"])]
-            yield from sorted(entries, key=lambda entry: entry.key)
+        body = given(prefix=prefix or None, delimiter=delimiter, limit=page_limit(page_size, limit), enc="b64")
+        read = pages(lambda cursor: self._read("/v1/kv/scan", body | given(cursor=cursor)))
+        yield from islice((entry for page in read for entry in _entries(page)), limit)
 
-    def query(self, query: Json, *, page_size: int = 1000) -> Iterator[Json]:
-        """Iterates over the result of a query of the JSON API, as dicts by column. Notices are logged as warnings."""
+    def query(self, query: Json, *, page_size: int = 1000, decimals: bool = False) -> Iterator[Json]:
+        """Iterates over the result of a query of the JSON API, as dicts by column. Notices are logged as warnings.
+
+        With `decimals`, fractions are `Decimal`.
+        """
+        sender = replace(self._sender, decimals=decimals)
         body, warned = {"page_size": page_size} | query, set()
-        for page in pages(lambda cursor: self._sender.repeatable("POST", "/v1/query", body | given(cursor=cursor))):
+        for page in pages(lambda cursor: sender.repeatable("POST", "/v1/query", body | given(cursor=cursor))):
             for notice in page.get("notices", []):
                 if (about := (notice["kind"], notice["subject"])) not in warned:
                     warned.add(about)
@@ -171,20 +196,29 @@ class Client:
         if index["state"] != "ready":
             raise Error(f"index {name} could not be built: {index.get('duplicate', 'it was dropped')}")
 
-    def take(self, prefix: Data, *, limit: int = 1, wait: float = 0, idempotency_key: str | None = None) -> list[Row]:
+    @overload
+    def take(self, prefix: Data, *, limit: int = 1, wait: float = 0, idempotency_key: str | None = None) -> list[Row]: ...
+
+    @overload
+    def take(self, prefix: Data, *, limit: int = 1, wait: float = 0, hold: float) -> AbstractContextManager[queues.Hold]: ...
+
+    def take(
+        self, prefix: Data, *, limit: int = 1, wait: float = 0, idempotency_key: str | None = None, hold: float | None = None
+    ) -> list[Row] | AbstractContextManager[queues.Hold]:
         """Deletes and returns the first rows with `prefix`. If there are none, waits up to `wait` for one.
 
-        A lost reply loses no rows, but a crash of this process does: `Transaction.take` prevents that.
+        A lost reply loses no rows, but a crash of this process does. To prevent that, pass `hold`, and use the
+        result in a `with` block. It is a transaction with the `rows`, which commits at the end of the block.
+        They come back after an exception, or after `hold` without a step. `HoldLost` says that it did not commit.
+
         With your own `idempotency_key`, the call waits for at most half of `attempt_timeout`.
         """
-        deadline = time.monotonic() + wait
-        # A long wait is split up, so that a silent node is still noticed.
-        longest = min(self._sender.attempt_timeout, self._sender.timeout) / 2
-        while True:
-            path = f"/v1/kv/take?enc=b64&wait={duration(max(0, min(longest, deadline - time.monotonic())))}"
-            rows = rows_of(with_bytes(self._sender.keyed(path, {"prefix": prefix, "limit": limit}, idempotency_key)))
-            if rows or idempotency_key is not None or time.monotonic() >= deadline:
-                return rows
+        body = {"prefix": prefix, "limit": limit}
+        if hold is None:
+            return queues.take(self._sender, body, wait, idempotency_key)
+        if idempotency_key is not None:
+            raise ValueError("give either hold or idempotency_key")
+        return queues.take_and_hold(self._sender, body, wait, hold)
 
     def watch(
         self,
@@ -235,6 +269,11 @@ class Client:
     def _read(self, path: str, body: Json) -> Json:
         reply: Json = with_bytes(self._sender.repeatable("POST", path, body))
         return reply
+
+
+def _entries(page: Json) -> list[Row | Folder]:
+    entries: list[Row | Folder] = [*rows_of(page), *map(Folder, page["folders"])]
+    return sorted(entries, key=lambda entry: entry.key)
 
 
 def _text(version: int | None) -> str | None:

@@ -3,15 +3,20 @@
 import base64
 import json
 import math
+import warnings
 from collections.abc import Sequence
 from contextlib import suppress
 from decimal import Decimal, InvalidOperation
+from pathlib import Path
 from typing import Any
 
 Data = str | bytes
 """A key or value. A string stands for its UTF-8 bytes."""
 
 Json = dict[str, Any]
+
+Value = Data | Json | Sequence[Any] | int | float | Decimal
+"""What a put stores. Everything but `Data` is stored as JSON."""
 
 
 class LongFloat(float):
@@ -24,9 +29,24 @@ class LongFloat(float):
         return self.digits or super().__repr__()
 
 
-def loads(text: bytes) -> Any:
-    """Decodes a reply, so that `Decimal(str(number))` is exact for each of its numbers."""
-    return json.loads(text, parse_float=_number)
+def loads(text: bytes, *, decimals: bool = False) -> Any:
+    """Decodes JSON, so that `Decimal(str(number))` is exact for each number. With `decimals`, fractions are `Decimal`."""
+    return json.loads(text, parse_float=Decimal if decimals else _number)
+
+
+def document(value: object) -> str:
+    """Returns the JSON text of any document. Unlike `json.dumps`, it keeps all digits of each number."""
+    return _text(value, _DOCUMENT)
+
+
+def storable(value: Value) -> Value:
+    """Returns what a request must hold to store `value`."""
+    if isinstance(value, dict) and len(value) == 1 and value.keys() <= {"hex", "b64", "json"}:
+        # Programs for version 0.3.0 could pass the JSON API's encodings.
+        message = f"a dict with only {next(iter(value))!r} is an encoding of a value; to store it as it is, use troupe.document()"
+        warnings.warn(message, skip_file_prefixes=(str(Path(__file__).parent),))
+        return value
+    return value if value is None or isinstance(value, str | bytes) else document(value)
 
 
 def _number(digits: str) -> float:
@@ -86,7 +106,7 @@ def with_bytes(reply: Any) -> Any:
 def patch_step(key: Data, changes: Json | Sequence[Json], create: bool) -> Json:
     """Returns the step for fields to merge, or for a list of operations."""
     # Raises TypeError for bytes, which `dumps` would turn into an object inside the document.
-    _text(changes, _DOCUMENT)
+    document(changes)
     return {"patch": {"key": key, "merge" if isinstance(changes, dict) else "ops": changes, "create": create}}
 
 

@@ -37,3 +37,7 @@ class OutcomeUnknown(Error):
 
 class LockLost(Error):
     """The lock is lost, or may be. Another client may have it."""
+
+
+class HoldLost(Error):
+    """The transaction of a `take` with `hold` did not commit. Its rows return to the queue."""

@@ -11,6 +11,7 @@ from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from urllib.parse import urlsplit
 
+from .calls import check_cancelled, interruptible
 from .choice import Choice
 from .encoding import Json, loads
 from .errors import Refused
@@ -126,11 +127,13 @@ class Nodes:
                 raise ValueError("the token contains invalid characters")
             self._headers["Authorization"] = f"Bearer {token.strip()}"
 
-    def send(self, method: str, path: str, body: bytes | None, headers: dict[str, str], timeout: float) -> Json:
+    def send(
+        self, method: str, path: str, body: bytes | None, headers: dict[str, str], timeout: float, decimals: bool = False
+    ) -> Json:
         """Returns the reply. Raises `NoReply`, or `Refused` for any problem, whatever its outcome."""
         with self._exchange(self._pick(), method, path, body, headers, timeout) as response:
             # A reply that breaks off within its headers also reads as empty, but has no length.
-            return {} if response.length == 0 else _parse(response.read())
+            return {} if response.length == 0 else _parse(response.read(), decimals)
 
     def stream(self, path: str, timeout: float) -> Generator[Json]:
         """Yields the lines of an endless reply, and `{}` for an empty line.
@@ -164,14 +167,17 @@ class Nodes:
     def _exchange(
         self, index: int, method: str, path: str, body: bytes | None, headers: dict[str, str], timeout: float
     ) -> Iterator[http.client.HTTPResponse]:
+        check_cancelled()
         node, connection = self._nodes[index], None
         headers = {**self._headers, **headers, "Kv-Timeout": f"{max(1, round(timeout * 1000))}ms"}
         try:
             connection = node.connection(timeout + GRACE)
-            # A node refuses a body that is too large without reading it, but its reply may have arrived.
-            with suppress(ConnectionError, ssl.SSLEOFError):
-                connection.request(method, node.base + path, body, headers)
-            with closing(connection.getresponse()) as response:
+            with interruptible(connection.sock):
+                # A node refuses a body that is too large without reading it, but its reply may have arrived.
+                with suppress(ConnectionError, ssl.SSLEOFError):
+                    connection.request(method, node.base + path, body, headers)
+                response = connection.getresponse()
+            with closing(response):
                 if response.status >= 300:
                     raise _refusal(response)
                 yield response
@@ -196,9 +202,9 @@ class Nodes:
         self._choice.leave(index)
 
 
-def _parse(text: bytes) -> Json:
+def _parse(text: bytes, decimals: bool = False) -> Json:
     try:
-        reply: Json = loads(text)
+        reply: Json = loads(text, decimals=decimals)
     except ValueError as error:
         raise http.client.HTTPException(f"the reply is not JSON: {text[:80]!r}") from error
     return reply

@@ -66,6 +66,8 @@ class Sender:
     nodes: Nodes
     timeout: float
     attempt_timeout: float
+    decimals: bool = False
+    """Whether the fractions in replies are `Decimal`."""
 
     def repeatable(self, method: str, path: str, body: Json | None = None) -> Json:
         """Sends a request that does no harm if it runs twice. An error does not rule out an effect."""
@@ -128,7 +130,8 @@ class Sender:
                 raise
 
     def _attempt(self, backoff: Backoff, method: str, path: str, body: bytes | None, headers: dict[str, str]) -> Json:
-        return self.nodes.send(method, path, body, headers, max(0, min(self.attempt_timeout, backoff.left())))
+        timeout = max(0, min(self.attempt_timeout, backoff.left()))
+        return self.nodes.send(method, path, body, headers, timeout, self.decimals)
 
     def _timed_out(self, failure: Exception) -> TimedOut:
         return TimedOut(f"no attempt succeeded within {self.timeout:g} s; the last one failed with {failure}")

@@ -6,14 +6,23 @@ rules it out for good. Only then may the work start over.
 """
 
 import inspect
-from collections.abc import Callable, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 
-from .encoding import Data, Json, duration, given, patch_step, with_bytes
+from .encoding import (
+    Data,
+    Json,
+    Value,
+    duration,
+    given,
+    patch_step,
+    storable,
+    with_bytes,
+)
 from .errors import Error, OutcomeUnknown, Refused, TimedOut
 from .retries import Backoff, Sender, is_transient
-from .rows import Row, Scan, found, rows_of
+from .rows import Row, Scan, found, page_limit, rows_of
 
 # The transaction has ended without committing.
 ENDED_CODES = {"TXN_EXPIRED", "TXN_NOT_FOUND", "TXN_ROLLED_BACK"}
@@ -36,8 +45,8 @@ class Transaction:
         """Reads a key. With `for_update`, the transaction commits only if nobody else changes it."""
         return found(self.step({"get": {"key": key, "for_update": for_update}}))
 
-    def put(self, key: Data, value: Data, *, ttl: float | None = None) -> None:
-        self.step({"put": given(key=key, value=value, ttl=duration(ttl))})
+    def put(self, key: Data, value: Value, *, ttl: float | None = None) -> None:
+        self.step({"put": given(key=key, value=storable(value), ttl=duration(ttl))})
 
     def delete(self, key: Data) -> None:
         self.step({"delete": {"key": key}})
@@ -62,19 +71,26 @@ class Transaction:
         start: Data | None = None,
         end: Data | None = None,
         reverse: bool = False,
+        limit: int | None = None,
         page_size: int = 1000,
     ) -> Scan:
         """Iterates over the keys with `prefix`, or from `start` up to but excluding `end`."""
-        fields = given(prefix=prefix, start=start, end=end, reverse=reverse, limit=page_size)
-        return Scan(lambda cursor: self.step({"scan": fields | given(cursor=cursor)}))
+        fields = given(prefix=prefix, start=start, end=end, reverse=reverse, limit=page_limit(page_size, limit))
+        return Scan(lambda cursor: self.step({"scan": fields | given(cursor=cursor)}), limit)
 
     def step(self, step: Json) -> Json:
         """Runs any step of the JSON API, such as `{"take": {"prefix": "jobs/"}}`, and returns its result."""
+        result: Json = with_bytes(self._post("ops?enc=b64", {"ops": [step]})["results"][0])
+        return result
+
+    def keepalive(self) -> None:
+        """Restarts the time after which an idle transaction is rolled back, as every step does."""
+        self._post("keepalive", None, repeatable=True)
+
+    def _post(self, action: str, body: Json | None, *, repeatable: bool = False) -> Json:
         if self._failure is None:
             try:
-                reply = self._sender.write("POST", f"/v1/txns/{self.id}/ops?enc=b64", {"ops": [step]})
-                result: Json = with_bytes(reply["results"][0])
-                return result
+                return self._sender.write("POST", f"/v1/txns/{self.id}/{action}", body, repeatable=repeatable)
             except Error as error:
                 if not _may_start_over(error):
                     raise
@@ -125,29 +141,45 @@ def settle(sender: Sender, txn: str) -> bool:
     return False
 
 
-def run[T](sender: Sender, work: Callable[[Transaction], T], settings: Json) -> T:
-    """Calls `work` in new transactions until one commits, and returns the result of that call."""
+def begin(sender: Sender, settings: Json) -> str:
+    """Returns the id of a new transaction. If a reply is lost, the extra transaction holds no locks, and expires."""
+    return str(sender.repeatable("POST", "/v1/txns", settings)["txn"])
+
+
+@contextmanager
+def committing(txn: Transaction) -> Iterator[None]:
+    """Commits after the block, or rolls back after an exception. Raises nothing if the work may start over."""
+    try:
+        yield
+    except BaseException as error:
+        txn._abandon()
+        if txn._failure is None or not isinstance(error, Exception):
+            raise
+    else:
+        if txn._failure is None:
+            txn._commit()
+        else:
+            txn._abandon()
+    if txn._failure is not None and not _may_start_over(txn._failure):
+        raise txn._failure
+
+
+def attempts(sender: Sender, settings: Json) -> Iterator[Transaction]:
+    """Yields new transactions, each of which the caller must pass to `committing`, until one has committed."""
     backoff = Backoff(sender.timeout)
     while True:
-        # If a reply is lost, the extra transaction holds no locks, and expires.
-        txn = Transaction(sender, sender.repeatable("POST", "/v1/txns", settings)["txn"])
-        try:
-            result = work(txn)
-            _check_finished(result)
-        except BaseException as error:
-            txn._abandon()
-            if txn._failure is None or not isinstance(error, Exception):
-                raise
-        else:
-            if txn._failure is None:
-                txn._commit()
-            else:
-                txn._abandon()
-        failure = txn._failure
-        if failure is None:
-            return result
-        if not _may_start_over(failure):
-            raise failure
+        yield (txn := Transaction(sender, begin(sender, settings)))
+        if (failure := txn._failure) is None:
+            return
         if not backoff.wait(failure):
             message = f"no transaction committed within {sender.timeout:g} s; the last one failed with {failure}"
             raise TimedOut(message) from failure
+
+
+def run[T](sender: Sender, work: Callable[[Transaction], T], settings: Json) -> T:
+    """Calls `work` in new transactions until one commits, and returns the result of that call."""
+    for txn in attempts(sender, settings):
+        with committing(txn):
+            result = work(txn)
+            _check_finished(result)
+    return result

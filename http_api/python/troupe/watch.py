@@ -2,10 +2,11 @@
 
 from collections.abc import Generator, Iterator
 from dataclasses import dataclass
-from typing import Literal
+from typing import Any, Literal
 from urllib.parse import urlencode
 
-from .encoding import Json, with_bytes
+from .calls import check_cancelled
+from .encoding import Json, loads, with_bytes
 from .errors import Refused, TimedOut
 from .nodes import NoReply
 from .retries import Backoff, Sender, is_transient
@@ -20,6 +21,10 @@ class Event:
     version: int
     old: bytes | None = None
     """The previous value, if the watch asked for it."""
+
+    def json(self, *, decimals: bool = False) -> Any:
+        """Like `Row.json`, but returns None if the key has no value now."""
+        return None if self.value is None else loads(self.value, decimals=decimals)
 
 
 class Watch(Iterator[Event]):
@@ -50,6 +55,7 @@ class Watch(Iterator[Event]):
             self._rows = None
         backoff = None
         while not self._is_stopped:
+            check_cancelled()
             try:
                 line = self._next_line()
             except (NoReply, Refused) as failure:

@@ -1,0 +1,98 @@
+"""Makes blocking calls, iterators and context managers awaitable, and passes asyncio's cancellations on to them."""
+
+import asyncio
+from collections import deque
+from collections.abc import AsyncIterator, Callable, Iterator
+from concurrent.futures import Future
+from contextlib import (
+    AbstractAsyncContextManager,
+    AbstractContextManager,
+    asynccontextmanager,
+    nullcontext,
+)
+
+from .calls import Call, Cancelled
+
+type Guard = Callable[[], AbstractAsyncContextManager[object]]
+
+
+async def outcome[T](call: Call[T]) -> T:
+    """Returns at once if it is cancelled. The call then cleans up in the background."""
+    try:
+        return await asyncio.wrap_future(call.future)
+    except asyncio.CancelledError:
+        call.cancel()
+        raise
+
+
+@asynccontextmanager
+async def entered[T](manager: AbstractContextManager[T]) -> AsyncIterator[T]:
+    """Once the manager has been entered, it is always left: a cancellation does not interrupt a commit or a release."""
+
+    def leave(error: BaseException | None) -> Future[bool | None]:
+        details = (type(error), error, error.__traceback__) if error else (None, None, None)
+        return Call(lambda: manager.__exit__(*details)).future
+
+    entering = Call(manager.__enter__)
+    try:
+        value = await outcome(entering)
+    except asyncio.CancelledError:
+        # The cancellation may have come too late to stop it.
+        entering.future.add_done_callback(lambda future: future.exception() or leave(Cancelled()))
+        raise
+    try:
+        yield value
+    except BaseException as error:
+        if not await asyncio.wrap_future(leave(error)):
+            raise
+    else:
+        await asyncio.wrap_future(leave(None))
+
+
+class Items[T](AsyncIterator[T]):
+    """Reads up to `batch` items at a time, within `guard`. A cancellation loses none: the next call gets them."""
+
+    def __init__(self, items: Iterator[T], batch: int = 1, guard: Guard = nullcontext) -> None:
+        self._items, self._batch, self._guard = items, max(1, batch), guard
+        self._ready: deque[T] = deque()
+        self._reading: Call[bool] | None = None
+        # Tasks may share an iterator, but threads may not.
+        self._turn = asyncio.Lock()
+
+    @property
+    def is_drained(self) -> bool:
+        """Whether everything that was read from the iterator has been returned."""
+        return (self._reading is None or self._reading.future.done()) and not self._ready
+
+    def interrupt(self) -> None:
+        """Cancels the read that is under way. A generator would not survive that."""
+        if self._reading:
+            self._reading.cancel()
+
+    async def __anext__(self) -> T:
+        async with self._turn:
+            while not self._ready:
+                if await self._read() and not self._ready:
+                    raise StopAsyncIteration
+            return self._ready.popleft()
+
+    async def _read(self) -> bool:
+        async with self._guard():
+            self._reading = self._reading or Call(self._fill)
+            try:
+                has_ended = await asyncio.wrap_future(self._reading.future)
+            except Cancelled:
+                has_ended = False
+            except Exception:
+                self._reading = None
+                raise
+            self._reading = None
+            return has_ended
+
+    def _fill(self) -> bool:
+        """Returns whether the iterator has ended."""
+        for count, item in enumerate(self._items, 1):
+            self._ready.append(item)
+            if count == self._batch:
+                return False
+        return True
