@@ -5,10 +5,11 @@ import threading
 import unittest
 from contextlib import suppress
 from decimal import Decimal
+from unittest import mock
 
 from cluster import DOWN, URLS, wait_until
 from proxy import Proxy, forward, lose_reply, lose_request
-from troupe import AsyncClient, Folder, HoldLost, Refused, TimedOut, aio
+from troupe import AsyncClient, Error, Folder, HoldLost, Refused, TimedOut, aio
 
 
 def calls():
@@ -87,8 +88,8 @@ class Asyncio(unittest.IsolatedAsyncioTestCase):
             await together.wait()
             return await self.db.transact(lambda txn: txn.get(self.key))
 
-        async with asyncio.timeout(60):
-            found = await asyncio.gather(*(self.db.transact(outer) for _ in range(aio.MAX_TRANSACTIONS)))
+        with mock.patch.object(aio, "MAX_TURN", 600):
+            found = await asyncio.wait_for(asyncio.gather(*(self.db.transact(outer) for _ in range(together.parties))), 60)
         self.assertEqual(set(found), {None})
 
     async def test_conflicts_and_lost_commits_count_once(self):
@@ -113,18 +114,65 @@ class Asyncio(unittest.IsolatedAsyncioTestCase):
         await cancel(task)
         self.assertEqual((await self.db.request("GET", f"/v1/txns/{txn}"))["state"], "rolled_back")
 
-    async def test_work_that_survives_a_cancelled_step_starts_over(self):
-        gate, begun = self.gate("/ops$"), []
+    async def test_work_that_survives_a_cancelled_write_is_rolled_back(self):
+        async def work(txn):
+            await txn.add(self.key, 1)
+            step = asyncio.create_task(txn.add(self.key, 1))
+            await asyncio.sleep(0)
+            step.cancel()
+
+        with self.assertRaisesRegex(Error, "cancelled or not awaited"):
+            await self.db.transact(work)
+        self.assertIsNone(await self.db.get(self.key))
+
+    async def test_a_read_that_fails_after_the_commit_does_not_repeat_the_work(self):
+        reads = []
 
         async def work(txn):
-            begun.append(txn.id)
-            step = asyncio.create_task(txn.add(self.key, 1))
-            if len(begun) > 1:
-                return await step
-            await until("the step is under way", gate.reached.is_set)
-            return await cancel(step)
+            await txn.add(self.key, 1)
+            if not reads:
+                gate = self.gate("/ops$", lose_request)
+                reads.append(asyncio.create_task(txn.get(self.key)))
+                await until("the read is under way", gate.reached.is_set)
 
-        self.assertEqual((await self.proxied.transact(work), len(begun)), (1, 2))
+                def fail_the_read(exchange):
+                    gate.opened.set()
+                    wait_until("the read has failed", reads[0].done)
+                    forward(exchange)
+
+                self.proxy.once("/commit$", fail_the_read)
+
+        await self.proxied.transact(work)
+        self.assertIsInstance(reads[0].exception(), Error)
+        self.assertEqual((await self.db.get(self.key)).json(), 1)
+
+    async def test_a_cancelled_heartbeat_does_not_lose_the_hold(self):
+        await self.db.put(self.key, "job")
+        async with self.db.take(self.key, hold=600) as job:
+            heartbeat = asyncio.create_task(job.keepalive())
+            await asyncio.sleep(0)
+            await cancel(heartbeat)
+        self.assertIsNone(await self.db.get(self.key))
+
+    async def test_an_exception_that_cancels_a_step_reaches_the_caller(self):
+        async def fail():
+            raise KeyError
+
+        async def work(txn):
+            async with asyncio.TaskGroup() as group:
+                group.create_task(txn.put(self.key, "1"))
+                group.create_task(fail())
+
+        with self.assertRaises(ExceptionGroup):
+            await self.db.transact(work)
+        self.assertIsNone(await self.db.get(self.key))
+
+    async def test_transactions_that_wait_for_a_later_one_give_up_their_turns(self):
+        together = asyncio.Barrier(aio.MAX_TRANSACTIONS + 1)
+        with mock.patch.object(aio, "MAX_TURN", 0.1):
+            waits = (self.db.transact(lambda _: together.wait()) for _ in range(together.parties))
+            arrivals = await asyncio.wait_for(asyncio.gather(*waits), 60)
+        self.assertEqual(sorted(arrivals), list(range(together.parties)))
 
     async def test_a_lost_commit_is_settled_even_after_a_cancellation(self):
         gate, begun = self.gate("/commit$", lose_request), []

@@ -4,6 +4,7 @@ import json
 import random
 import threading
 import unittest
+from dataclasses import dataclass
 from decimal import Decimal
 from itertools import islice
 
@@ -252,6 +253,18 @@ class Calls(unittest.TestCase):
         self.assertRaises(KeyError, self.db.transact, fail, mode="pessimistic")
         self.assertEqual([self.db.request("GET", f"/v1/txns/{txn}")["state"] for txn in begun], ["rolled_back"])
         self.assertIsNone(self.db.get(self.key))
+
+    def test_any_exception_of_the_work_reaches_the_caller(self):
+        @dataclass(frozen=True)
+        class Frozen(Exception):
+            amount: int
+
+        for error in (Frozen(1), StopIteration()):
+
+            def fail(_, error=error):
+                raise error
+
+            self.assertRaises(type(error), self.db.transact, fail)
 
     def test_a_lock_keeps_others_out_until_its_block_ends(self):
         with self.assertRaises(KeyError), self.db.lock(self.key, ttl=600) as first:

@@ -10,13 +10,13 @@ from collections.abc import (
     Iterator,
     Sequence,
 )
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext
+from contextlib import AbstractAsyncContextManager, nullcontext
 from contextvars import ContextVar
 from functools import partial, wraps
 from os import PathLike
 from typing import Any, Concatenate, Literal, Self, overload
 
-from .bridge import Items, entered, outcome
+from .bridge import Entered, Items, outcome
 from .calls import Call
 from .client import Client
 from .encoding import Data, duration, given
@@ -24,16 +24,40 @@ from .errors import Error
 from .lock import Lock
 from .queues import Hold
 from .rows import Row
-from .transaction import Transaction, attempts, committing
+from .transaction import Transaction, attempts
 from .watch import Event, Watch
 
 # Further calls wait for their turn, so that `gather` does not open a connection for each. Transactions have their
 # own count, and steps, waits and watches have none: they must not queue behind the calls that wait for them.
 MAX_CALLS = 100
 MAX_TRANSACTIONS = 100
-PAGE_SIZE = 1000
+# A transaction that takes longer gives up its turn, because it may be waiting for one that has none yet.
+MAX_TURN = 5.0
+# Enough rows to hide the cost of a thread, and few enough for the largest values.
+BATCH = 32
 
-_is_in_transaction: ContextVar[bool] = ContextVar("is_in_transaction", default=False)
+_has_turn: ContextVar[bool] = ContextVar("has_turn", default=False)
+
+
+class _Turn:
+    """Holds one of `turns` for a block, but no longer than `MAX_TURN`."""
+
+    def __init__(self, turns: asyncio.Semaphore) -> None:
+        self._turns = turns
+
+    async def __aenter__(self) -> None:
+        await self._turns.acquire()
+        self._timer = asyncio.get_running_loop().call_later(MAX_TURN, self._release)
+        self._token = _has_turn.set(True)
+
+    async def __aexit__(self, *_: object) -> None:
+        self._release()
+        _has_turn.reset(self._token)
+
+    def _release(self) -> None:
+        if not self._timer.cancelled():
+            self._timer.cancel()
+            self._turns.release()
 
 
 class _Wrapper[B]:
@@ -55,39 +79,63 @@ def _awaitable[B, **P, T](method: Callable[Concatenate[B, P], T]) -> Callable[Co
     return call
 
 
-def _iterable[B, **P, T](method: Callable[Concatenate[B, P], Iterator[T]]) -> Callable[Concatenate[_Wrapper[B], P], AsyncIterator[T]]:
+def _iterable[B, **P, T](method: Callable[Concatenate[B, P], Iterator[T]]) -> Callable[Concatenate[_Wrapper[B], P], Items[T]]:
     @wraps(method)
-    def call(self: _Wrapper[B], /, *args: P.args, **options: P.kwargs) -> AsyncIterator[T]:
-        batch: Any = options.get("page_size", PAGE_SIZE)
-        return Items(method(self._blocking, *args, **options), batch, self._guard)
+    def call(self: _Wrapper[B], /, *args: P.args, **options: P.kwargs) -> Items[T]:
+        return Items(method(self._blocking, *args, **options), BATCH, self._guard)
 
     return call
 
 
 class AsyncTransaction(_Wrapper[Transaction]):
-    """Like `Transaction`. If a step is cancelled, the transaction does not commit."""
+    """Like `Transaction`. It does not commit if a step that writes was cancelled, or is still running."""
 
     def __init__(self, txn: Transaction) -> None:
         self._blocking = txn
         self.id = txn.id
+        self._unfinished_writes = 0
+        self._has_ended = False
 
-    get = _awaitable(Transaction.get)
     put = _awaitable(Transaction.put)
     delete = _awaitable(Transaction.delete)
     add = _awaitable(Transaction.add)
     patch = _awaitable(Transaction.patch)
     take = _awaitable(Transaction.take)
     step = _awaitable(Transaction.step)
-    keepalive = _awaitable(Transaction.keepalive)
     scan = _iterable(Transaction.scan)
 
+    async def get(self, key: Data, *, for_update: bool = False) -> Row | None:
+        return await self._read(partial(self._blocking.get, key, for_update=for_update))
+
+    async def keepalive(self) -> None:
+        await self._read(self._blocking.keepalive)
+
+    async def _read[T](self, function: Callable[[], T]) -> T:
+        """After a cancellation, the request runs on and does no harm."""
+        return await asyncio.wrap_future(self._start(function).future)
+
     async def _call[T](self, function: Callable[[], T]) -> T:
+        call = self._start(function)
+        self._unfinished_writes += 1
         try:
-            return await super()._call(function)
-        except asyncio.CancelledError:
-            # The caller may catch this, and nobody knows whether the step ran.
-            self._blocking._failure = self._blocking._failure or Error("a step was cancelled")
+            result = await outcome(call)
+        except Exception:
+            self._unfinished_writes -= 1
             raise
+        self._unfinished_writes -= 1
+        return result
+
+    def _start[T](self, function: Callable[[], T]) -> Call[T]:
+        if self._has_ended:
+            raise Error(f"transaction {self.id} has ended")
+        return Call(function)
+
+    def _end(self) -> Error | None:
+        """Returns why it must not commit. Nobody knows whether a cancelled write ran, and a `take` would lose its rows."""
+        self._has_ended = True
+        if self._unfinished_writes:
+            return Error(f"transaction {self.id} was rolled back, because one of its writes was cancelled or not awaited")
+        return None
 
 
 class AsyncHold(AsyncTransaction):
@@ -110,7 +158,7 @@ class AsyncLock:
         return self._lock.held
 
     async def guard(self, txn: AsyncTransaction) -> None:
-        await txn._call(partial(self._lock.guard, txn._blocking))
+        await txn._read(partial(self._lock.guard, txn._blocking))
 
 
 class AsyncWatch(AsyncIterator[Event]):
@@ -205,12 +253,10 @@ class AsyncClient(_Wrapper[Client]):
     ) -> T:
         """Like `Client.transact`, for an `async` function. A cancellation rolls back, unless the commit has begun."""
         settings = given(mode=mode, isolation=isolation, ttl=duration(ttl))
-        # A nested transaction would wait for the turn of its own caller.
-        async with nullcontext() if _is_in_transaction.get() else self._transactions:
-            with _is_in_transaction.set(True):
-                async for txn in Items(attempts(self._blocking._sender, settings)):
-                    async with entered(committing(txn)):
-                        result = await work(AsyncTransaction(txn))
+        async with self._turn():
+            async for attempt in Items(attempts(self._blocking._sender, settings)):
+                async with Entered(attempt, AsyncTransaction, AsyncTransaction._end) as txn:
+                    result = await work(txn)
         return result
 
     @overload
@@ -229,7 +275,7 @@ class AsyncClient(_Wrapper[Client]):
             return self._take(prefix, limit, wait, idempotency_key)
         if idempotency_key is not None:
             raise ValueError("give either hold or idempotency_key")
-        return self._hold(prefix, limit, wait, hold)
+        return Entered(self._blocking.take(prefix, limit=limit, wait=wait, hold=hold), AsyncHold, AsyncHold._end)
 
     def watch(
         self,
@@ -243,11 +289,13 @@ class AsyncClient(_Wrapper[Client]):
         """Like `Client.watch`. Await the result if it must see the writes that come before its first iteration."""
         return AsyncWatch(partial(self._blocking.watch, prefix, key=key, after=after, initial=initial, old=old))
 
-    @asynccontextmanager
-    async def lock(self, key: Data, *, ttl: float = 15, wait: float | None = None) -> AsyncIterator[AsyncLock]:
+    def lock(self, key: Data, *, ttl: float = 15, wait: float | None = None) -> AbstractAsyncContextManager[AsyncLock]:
         """Like `Client.lock`, for an `async with` block."""
-        async with entered(self._blocking.lock(key, ttl=ttl, wait=wait)) as lock:
-            yield AsyncLock(lock)
+        return Entered(self._blocking.lock(key, ttl=ttl, wait=wait), AsyncLock)
+
+    def _turn(self) -> AbstractAsyncContextManager[object]:
+        # A nested transaction uses the turn of its caller.
+        return nullcontext() if _has_turn.get() else _Turn(self._transactions)
 
     def _guard(self) -> AbstractAsyncContextManager[object]:
         return self._calls
@@ -255,8 +303,3 @@ class AsyncClient(_Wrapper[Client]):
     async def _take(self, prefix: Data, limit: int, wait: float, idempotency_key: str | None) -> list[Row]:
         async with nullcontext() if wait else self._guard():
             return await outcome(Call(lambda: self._blocking.take(prefix, limit=limit, wait=wait, idempotency_key=idempotency_key)))
-
-    @asynccontextmanager
-    async def _hold(self, prefix: Data, limit: int, wait: float, hold: float) -> AsyncIterator[AsyncHold]:
-        async with entered(self._blocking.take(prefix, limit=limit, wait=wait, hold=hold)) as txn:
-            yield AsyncHold(txn)

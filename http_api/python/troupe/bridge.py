@@ -7,7 +7,6 @@ from concurrent.futures import Future
 from contextlib import (
     AbstractAsyncContextManager,
     AbstractContextManager,
-    asynccontextmanager,
     nullcontext,
 )
 
@@ -25,35 +24,44 @@ async def outcome[T](call: Call[T]) -> T:
         raise
 
 
-@asynccontextmanager
-async def entered[T](manager: AbstractContextManager[T]) -> AsyncIterator[T]:
-    """Once the manager has been entered, it is always left: a cancellation does not interrupt a commit or a release."""
+class Entered[B, T]:
+    """Enters `manager`, and wraps its value. A cancellation does not interrupt the commit or release at the end.
 
-    def leave(error: BaseException | None) -> Future[bool | None]:
-        details = (type(error), error, error.__traceback__) if error else (None, None, None)
-        return Call(lambda: manager.__exit__(*details)).future
+    If `finish` returns an error for a block that has raised none, the block counts as having raised that.
+    """
 
-    entering = Call(manager.__enter__)
-    try:
-        value = await outcome(entering)
-    except asyncio.CancelledError:
-        # The cancellation may have come too late to stop it.
-        entering.future.add_done_callback(lambda future: future.exception() or leave(Cancelled()))
-        raise
-    try:
-        yield value
-    except BaseException as error:
-        if not await asyncio.wrap_future(leave(error)):
+    def __init__(
+        self, manager: AbstractContextManager[B], wrap: Callable[[B], T], finish: Callable[[T], Exception | None] = lambda _: None
+    ) -> None:
+        self._manager, self._wrap, self._finish = manager, wrap, finish
+
+    async def __aenter__(self) -> T:
+        entering = Call(self._manager.__enter__)
+        try:
+            self._value = self._wrap(await outcome(entering))
+        except asyncio.CancelledError:
+            # The cancellation may have come too late to stop it.
+            entering.future.add_done_callback(lambda future: future.exception() or self._leave(Cancelled()))
             raise
-    else:
-        await asyncio.wrap_future(leave(None))
+        return self._value
+
+    async def __aexit__(self, _kind: object, error: BaseException | None, _traceback: object) -> bool:
+        unfinished = self._finish(self._value)
+        is_handled = await asyncio.wrap_future(self._leave(unfinished if error is None else error))
+        if error is None and unfinished and not is_handled:
+            raise unfinished
+        return bool(is_handled)
+
+    def _leave(self, error: BaseException | None) -> Future[bool | None]:
+        details = (None, None, None) if error is None else (type(error), error, error.__traceback__)
+        return Call(lambda: self._manager.__exit__(*details)).future
 
 
 class Items[T](AsyncIterator[T]):
     """Reads up to `batch` items at a time, within `guard`. A cancellation loses none: the next call gets them."""
 
     def __init__(self, items: Iterator[T], batch: int = 1, guard: Guard = nullcontext) -> None:
-        self._items, self._batch, self._guard = items, max(1, batch), guard
+        self._items, self._batch, self._guard = items, batch, guard
         self._ready: deque[T] = deque()
         self._reading: Call[bool] | None = None
         # Tasks may share an iterator, but threads may not.

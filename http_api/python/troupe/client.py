@@ -218,7 +218,7 @@ class Client:
             return queues.take(self._sender, body, wait, idempotency_key)
         if idempotency_key is not None:
             raise ValueError("give either hold or idempotency_key")
-        return queues.take_and_hold(self._sender, body, wait, hold)
+        return queues.Holding(self._sender, body, wait, hold)
 
     def watch(
         self,

@@ -4,7 +4,7 @@ import base64
 import json
 import math
 import warnings
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from decimal import Decimal, InvalidOperation
 from pathlib import Path
@@ -15,7 +15,7 @@ Data = str | bytes
 
 Json = dict[str, Any]
 
-Value = Data | Json | Sequence[Any] | int | float | Decimal
+Value = Data | Mapping[str, object] | list[Any] | tuple[Any, ...] | int | float | Decimal
 """What a put stores. Everything but `Data` is stored as JSON."""
 
 
@@ -67,7 +67,7 @@ def dumps(body: Json) -> bytes:
 
 def _text(value: object, encoder: json.JSONEncoder) -> str:
     """Writes what holds numbers itself, because `json` can only write a fraction as a float."""
-    if isinstance(value, dict):
+    if isinstance(value, Mapping):
         fields = (f"{_name(name)}:{_text(field, encoder)}" for name, field in value.items())
         return "{" + ",".join(fields) + "}"
     if isinstance(value, list | tuple):

@@ -2,13 +2,12 @@
 
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
 
 from .encoding import Json, duration, with_bytes
 from .errors import HoldLost
 from .retries import Sender
 from .rows import Row, rows_of
-from .transaction import Transaction, begin, committing
+from .transaction import Attempt, Transaction, begin
 
 
 class Hold(Transaction):
@@ -27,19 +26,27 @@ def take(sender: Sender, body: Json, wait: float, idempotency_key: str | None) -
     return rows
 
 
-@contextmanager
-def take_and_hold(sender: Sender, body: Json, wait: float, hold: float) -> Iterator[Hold]:
-    for path in _paths(sender, wait):
-        # The rows of a lost reply come back when their hold ends.
-        reply = with_bytes(sender.repeatable("POST", path, body | {"hold": duration(hold)}))
-        if reply["items"]:
-            break
-    # Without rows the node begins no transaction, but the block may still run steps.
-    txn = Hold(sender, reply.get("txn") or begin(sender, {"ttl": duration(hold)}), rows_of(reply))
-    with committing(txn):
-        yield txn
-    if txn._failure is not None:
-        raise HoldLost(f"nothing was committed, and the rows return to the queue: {txn._failure}") from txn._failure
+class Holding:
+    """Takes rows at the start of a `with` block, and commits at its end."""
+
+    def __init__(self, sender: Sender, body: Json, wait: float, hold: float) -> None:
+        self._sender, self._body, self._wait, self._hold = sender, body, wait, duration(hold)
+
+    def __enter__(self) -> Hold:
+        for path in _paths(self._sender, self._wait):
+            # The rows of a lost reply come back when their hold ends.
+            reply = with_bytes(self._sender.repeatable("POST", path, self._body | {"hold": self._hold}))
+            if reply["items"]:
+                break
+        # Without rows the node begins no transaction, but the block may still run steps.
+        txn = reply.get("txn") or begin(self._sender, {"ttl": self._hold})
+        self._attempt = Attempt(Hold(self._sender, txn, rows_of(reply)))
+        return self._attempt.__enter__()
+
+    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        is_handled = self._attempt.__exit__(kind, error, traceback)
+        if (failure := self._attempt.failure) and (error is None or is_handled):
+            raise HoldLost(f"nothing was committed, and the rows return to the queue: {failure}") from failure
 
 
 def _paths(sender: Sender, wait: float) -> Iterator[str]:

@@ -7,7 +7,7 @@ rules it out for good. Only then may the work start over.
 
 import inspect
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from dataclasses import replace
 
 from .encoding import (
@@ -97,17 +97,18 @@ class Transaction:
                 self._failure = error
         raise Aborted(f"transaction {self.id} must start over: {self._failure}") from self._failure
 
-    def _commit(self) -> None:
-        """Commits, or sets `_failure` if the transaction will never commit."""
+    def _commit(self) -> Error | None:
+        """Commits, or returns why the transaction will never commit."""
         try:
             self._sender.write("POST", f"/v1/txns/{self.id}/commit")
         except OutcomeUnknown as unknown:
             if not settle(self._sender, self.id):
                 cause = unknown.__cause__
-                self._failure = cause if isinstance(cause, Refused) else TimedOut(f"the commit was lost: {cause}")
+                return cause if isinstance(cause, Refused) else TimedOut(f"the commit was lost: {cause}")
         except Error as error:
             self._abandon()
-            self._failure = error
+            return error
+        return None
 
     def _abandon(self) -> None:
         """Frees the locks early. If that fails, the transaction expires."""
@@ -146,30 +147,34 @@ def begin(sender: Sender, settings: Json) -> str:
     return str(sender.repeatable("POST", "/v1/txns", settings)["txn"])
 
 
-@contextmanager
-def committing(txn: Transaction) -> Iterator[None]:
-    """Commits after the block, or rolls back after an exception. Raises nothing if the work may start over."""
-    try:
-        yield
-    except BaseException as error:
-        txn._abandon()
-        if txn._failure is None or not isinstance(error, Exception):
-            raise
-    else:
-        if txn._failure is None:
-            txn._commit()
+class Attempt[T: Transaction]:
+    """Commits after a `with` block, or rolls back after an exception. Raises nothing if the work may start over."""
+
+    def __init__(self, txn: T) -> None:
+        self._txn = txn
+        self.failure: Error | None = None
+        """Why it did not commit. The transaction's own cannot tell, because a stray step may fail after the commit."""
+
+    def __enter__(self) -> T:
+        return self._txn
+
+    def __exit__(self, _kind: object, error: BaseException | None, _traceback: object) -> bool:
+        self.failure = self._txn._failure
+        if error is None and self.failure is None:
+            self.failure = self._txn._commit()
         else:
-            txn._abandon()
-    if txn._failure is not None and not _may_start_over(txn._failure):
-        raise txn._failure
+            self._txn._abandon()
+        if self.failure is not None and not _may_start_over(self.failure):
+            raise self.failure
+        return self.failure is not None and isinstance(error, Exception)
 
 
-def attempts(sender: Sender, settings: Json) -> Iterator[Transaction]:
-    """Yields new transactions, each of which the caller must pass to `committing`, until one has committed."""
+def attempts(sender: Sender, settings: Json) -> Iterator[Attempt[Transaction]]:
+    """Yields attempts, each of which the caller must enter, until one has committed."""
     backoff = Backoff(sender.timeout)
     while True:
-        yield (txn := Transaction(sender, begin(sender, settings)))
-        if (failure := txn._failure) is None:
+        yield (attempt := Attempt(Transaction(sender, begin(sender, settings))))
+        if (failure := attempt.failure) is None:
             return
         if not backoff.wait(failure):
             message = f"no transaction committed within {sender.timeout:g} s; the last one failed with {failure}"
@@ -178,8 +183,8 @@ def attempts(sender: Sender, settings: Json) -> Iterator[Transaction]:
 
 def run[T](sender: Sender, work: Callable[[Transaction], T], settings: Json) -> T:
     """Calls `work` in new transactions until one commits, and returns the result of that call."""
-    for txn in attempts(sender, settings):
-        with committing(txn):
+    for attempt in attempts(sender, settings):
+        with attempt as txn:
             result = work(txn)
             _check_finished(result)
     return result
