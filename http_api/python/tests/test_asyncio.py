@@ -154,6 +154,25 @@ class Asyncio(unittest.IsolatedAsyncioTestCase):
             await cancel(heartbeat)
         self.assertIsNone(await self.db.get(self.key))
 
+    async def test_two_blocks_cannot_share_a_hold(self):
+        holding = self.db.take(self.key, hold=600)
+        async with holding:
+            with self.assertRaisesRegex(RuntimeError, "call take again"):
+                async with holding:
+                    pass
+
+    async def test_a_cancelled_guard_prevents_the_commit(self):
+        async def work(txn):
+            guard = asyncio.create_task(lock.guard(txn))
+            await asyncio.sleep(0)
+            await cancel(guard)
+            await txn.put(self.key, "1")
+
+        async with self.db.lock(self.key + "lock", ttl=600) as lock:
+            with self.assertRaisesRegex(Error, "cancelled or not awaited"):
+                await self.db.transact(work)
+        self.assertIsNone(await self.db.get(self.key))
+
     async def test_an_exception_that_cancels_a_step_reaches_the_caller(self):
         async def fail():
             raise KeyError

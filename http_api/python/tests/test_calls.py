@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from decimal import Decimal
 from itertools import islice
 
-from cluster import DOWN, URLS, wait_until
+from cluster import DOWN, URLS
 from troupe import (
     Client,
     Error,
@@ -171,8 +171,8 @@ class Calls(unittest.TestCase):
             job.put(done, "half")
             self.assertEqual(self.db.take(jobs), [])
             raise KeyError
-        with self.assertRaises(HoldLost), self.db.take(jobs, wait=30, hold=0.5) as job:
-            wait_until("the hold ends", lambda: self.db.request("GET", f"/v1/txns/{job.id}")["state"] != "open")
+        with self.assertRaises(HoldLost), self.db.take(jobs, wait=30, hold=600) as job:
+            self.db.settle(job.id)
             job.put(done, "late")
         self.assertIsNone(self.db.get(done))
         with self.db.take(jobs, wait=30, hold=600) as job:

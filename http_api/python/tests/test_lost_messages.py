@@ -72,8 +72,11 @@ class LostMessages(unittest.TestCase):
     def test_a_held_job_is_done_once_whichever_message_is_lost(self):
         self.direct.put(self.key + "jobs/1", "job")
         self.proxy.once("/take$", lose_reply)
+        with self.assertRaises(KeyError), self.db.take(self.key + "jobs/", wait=60, hold=3) as job:
+            self.assertEqual(len(job.rows), 1)
+            raise KeyError
         self.proxy.once(COMMIT, lose_request, lose_reply)
-        with self.assertRaises(HoldLost), self.db.take(self.key + "jobs/", wait=60, hold=2) as job:
+        with self.assertRaises(HoldLost), self.db.take(self.key + "jobs/", wait=60, hold=60) as job:
             job.add(self.key, len(job.rows))
         with self.db.take(self.key + "jobs/", wait=60, hold=60) as job:
             job.add(self.key, len(job.rows))

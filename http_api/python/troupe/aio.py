@@ -158,7 +158,8 @@ class AsyncLock:
         return self._lock.held
 
     async def guard(self, txn: AsyncTransaction) -> None:
-        await txn._read(partial(self._lock.guard, txn._blocking))
+        # It counts as a write, because the transaction must not commit without its answer.
+        await txn._call(partial(self._lock.guard, txn._blocking))
 
 
 class AsyncWatch(AsyncIterator[Event]):

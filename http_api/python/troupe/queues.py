@@ -1,5 +1,6 @@
 """Takes the first rows of a prefix, for good or in a transaction that gives them back unless it commits."""
 
+import threading
 import time
 from collections.abc import Iterator
 
@@ -31,8 +32,12 @@ class Holding:
 
     def __init__(self, sender: Sender, body: Json, wait: float, hold: float) -> None:
         self._sender, self._body, self._wait, self._hold = sender, body, wait, duration(hold)
+        self._entered = threading.Lock()
 
     def __enter__(self) -> Hold:
+        # Two blocks would commit each other's transaction.
+        if not self._entered.acquire(blocking=False):
+            raise RuntimeError("the result of take serves one block; call take again")
         for path in _paths(self._sender, self._wait):
             # The rows of a lost reply come back when their hold ends.
             reply = with_bytes(self._sender.repeatable("POST", path, self._body | {"hold": self._hold}))
