@@ -175,6 +175,9 @@ class Calls(unittest.TestCase):
             self.db.settle(job.id)
             job.put(done, "late")
         self.assertIsNone(self.db.get(done))
+        with self.assertRaises(HoldLost), self.db.take(jobs, wait=30, hold=600) as job:
+            self.db.settle(job.id)
+            self.assertRaises(Error, job.keepalive)
         with self.db.take(jobs, wait=30, hold=600) as job:
             job.keepalive()
             job.put(done, job.rows[0].value)
