@@ -2,7 +2,9 @@
 use super::dial::{Dialed, Expect, dial, dial_through};
 use super::link::actor::LinkParts;
 use super::link::stream::describe;
+use super::ordered::Streams;
 use super::port::TransportError;
+use super::runtime::Identity;
 use super::wire::proto::node_client::NodeClient;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
@@ -14,7 +16,7 @@ use tonic::Code;
 use tonic::transport::Channel;
 use troupe_types::{Moment, NodeId};
 
-type Dialing = Shared<BoxFuture<'static, Result<Dialed, TransportError>>>;
+pub(super) type Dialing = Shared<BoxFuture<'static, Result<Dialed, TransportError>>>;
 
 /// A connection is idle once it has had no new call for this long.
 const IDLE: Duration = Duration::from_secs(10);
@@ -26,12 +28,18 @@ pub(super) struct Way {
     pub(super) address: String,
 }
 
+pub(super) struct Connection {
+    pub(super) dialing: Dialing,
+    /// The time of the latest call.
+    used: Moment,
+    pub(super) streams: Streams,
+}
+
 /// One connection per path, opened on demand. Used only on the network runtime.
 pub(super) struct Channels {
     parts: LinkParts,
     expect: Expect,
-    /// With the time of the latest call.
-    open: Mutex<BTreeMap<Way, (Dialing, Moment)>>,
+    open: Mutex<BTreeMap<Way, Connection>>,
 }
 
 impl Channels {
@@ -44,9 +52,13 @@ impl Channels {
         Self { expect: Expect::Anyone, ..Self::new(parts) }
     }
 
+    pub(super) const fn identity(&self) -> &Identity {
+        &self.parts.identity
+    }
+
     pub(super) fn is_connected(&self, way: &Way) -> bool {
         let open = self.open.lock();
-        matches!(open.get(way).and_then(|(it, _)| it.peek()), Some(Ok(dialed)) if dialed.is_open())
+        matches!(open.get(way).and_then(|it| it.dialing.peek()), Some(Ok(dialed)) if dialed.is_open())
     }
 
     /// Returns a client for `way`, connecting if necessary.
@@ -60,14 +72,22 @@ impl Channels {
         Ok(self.dialed(way).await?.client)
     }
 
-    /// Callers share one attempt, which outlasts them: a resolver may take longer than any of them waits.
     pub(super) fn dialed(self: &Arc<Self>, way: &Way) -> Dialing {
+        self.with_connection(way, |it| it.dialing.clone())
+    }
+
+    /// Callers share one attempt, which outlasts them: a resolver may take longer than any of them waits.
+    pub(super) fn with_connection<T>(
+        self: &Arc<Self>,
+        way: &Way,
+        call: impl FnOnce(&mut Connection) -> T,
+    ) -> T {
         let (mut open, now) = (self.open.lock(), self.parts.env.now());
-        if let Some((known, used)) = open.get_mut(way)
-            && known.peek().is_none_or(|ended| ended.as_ref().is_ok_and(Dialed::is_open))
+        if let Some(known) = open.get_mut(way)
+            && known.dialing.peek().is_none_or(|ended| ended.as_ref().is_ok_and(Dialed::is_open))
         {
-            *used = now;
-            return known.clone();
+            known.used = now;
+            return call(known);
         }
         let (this, Way { via, address }) = (self.clone(), way.clone());
         let dialing = async move {
@@ -78,22 +98,24 @@ impl Channels {
         };
         let dialing = dialing.boxed().shared();
         tokio::spawn(dialing.clone());
-        open.insert(way.clone(), (dialing.clone(), now));
-        dialing
+        let mut connection = Connection { dialing, used: now, streams: Streams::default() };
+        let result = call(&mut connection);
+        open.insert(way.clone(), connection);
+        result
     }
 
     /// Frees the relays of tunnels that are no longer used. Calls in progress still finish.
     pub(super) fn close_idle_tunnels(&self) {
         let (mut open, now) = (self.open.lock(), self.parts.env.now());
         if open.last_key_value().is_some_and(|(way, _)| way.via.is_some()) {
-            open.retain(|way, (_, used)| way.via.is_none() || now.since(*used) < IDLE);
+            open.retain(|way, it| way.via.is_none() || now.since(it.used) < IDLE);
         }
     }
 
     /// Also closes direct connections. Each would cost two sockets and their pings for ever.
     pub(super) fn close_idle(&self) {
         let now = self.parts.env.now();
-        self.open.lock().retain(|_, (_, used)| now.since(*used) < IDLE);
+        self.open.lock().retain(|_, it| now.since(it.used) < IDLE);
     }
 
     /// Classifies a failed call, and discards the connection if it is broken.

@@ -10,7 +10,6 @@ use super::link::messages::LinkMessage;
 use super::link::stream::request_bytes;
 use super::port::{OutgoingSnapshot, Transport, TransportError};
 use super::send_snapshot::{self, SnapshotSender};
-use super::stream_pd::TimestampStreams;
 use super::wire::{self, proto};
 use bytes::Bytes;
 use dashmap::DashMap;
@@ -83,7 +82,6 @@ pub struct GrpcTransport {
     /// Connections that carry only small requests.
     support: Arc<Channels>,
     ungreeted: Arc<Channels>,
-    timestamps: TimestampStreams,
     snapshots: SnapshotSender,
 }
 
@@ -105,13 +103,11 @@ impl GrpcTransport {
             }
             links.iter().for_each(ChildHandle::stop);
         }));
-        let channels = Arc::new(Channels::new(&parts));
         Arc::new(Self {
-            timestamps: TimestampStreams::new(&parts, channels.clone()),
             // Snapshots use separate connections: a receiver waiting for its disk stops reading,
             // which blocks the whole connection.
             snapshots: SnapshotSender::new(&parts, Arc::new(Channels::new(&parts))),
-            channels,
+            channels: Arc::new(Channels::new(&parts)),
             support: Arc::new(Channels::new(&parts)),
             ungreeted: Arc::new(Channels::without_greeting(&parts)),
             links: DashMap::new(),
@@ -172,7 +168,6 @@ impl GrpcTransport {
         for channels in [&self.channels, &self.snapshots.channels, &self.ungreeted] {
             channels.close_idle();
         }
-        self.timestamps.close_old_tunnels(|way| self.way_to(&way.address) == *way);
     }
 
     fn links_to(&self, store: StoreId) -> Option<Arc<Links>> {
@@ -344,10 +339,11 @@ impl Transport for GrpcTransport {
             timeout_us: troupe_runtime::trace::micros(self.left(deadline)),
             request: wire::to_bytes(&request),
         };
-        if matches!(request, PdRequest::Timestamps { .. }) {
-            return self.run(deadline, self.timestamps.call(self.way_to(address), call));
-        }
         let (channels, way) = (self.channels.clone(), self.way_to(address));
+        if matches!(request, PdRequest::Timestamps { .. }) {
+            let answer = channels.call_in_order(way, call);
+            return self.run(deadline, async { decode_answer(&answer.await?.answer) });
+        }
         let call = self.parts.identity.request(call);
         self.run(deadline, async move {
             let mut client = channels.client(&way).await?;
@@ -396,13 +392,10 @@ impl Transport for GrpcTransport {
         let Some(address) = self.parts.directory.address_of(node) else {
             return std::future::ready(Err(TransportError::UnknownAddress)).boxed();
         };
-        let (channels, way) = (self.support.clone(), Way { via, address });
         let cluster = self.parts.identity.cluster().get();
-        let call = self.parts.identity.request(proto::GreetCall { cluster });
-        self.run(deadline, async move {
-            let answer = channels.client(&way).await?.probe(call).await;
-            answer.map(drop).map_err(|status| channels.failed(&way, &status))
-        })
+        let call = proto::ProbeCall { cluster, wants_health: false };
+        let answer = self.support.clone().call_in_order(Way { via, address }, call);
+        self.run(deadline, async { answer.await.map(drop) })
     }
 
     fn inspect(
@@ -415,9 +408,13 @@ impl Transport for GrpcTransport {
         let Some(info) = directory.nodes.get(&node) else {
             return std::future::ready(Err(TransportError::UnknownAddress)).boxed();
         };
-        let channels = if matches!(query, Query::Health) { &self.support } else { &self.channels };
-        let (channels, way) = (channels.clone(), self.way_to_node(info));
-        let cluster = self.parts.identity.cluster().get();
+        let (way, cluster) = (self.way_to_node(info), self.parts.identity.cluster().get());
+        if matches!(query, Query::Health) {
+            let call = proto::ProbeCall { cluster, wants_health: true };
+            let answer = self.support.clone().call_in_order(way, call);
+            return self.run(deadline, async { decode_answer(&answer.await?.answer) });
+        }
+        let channels = self.channels.clone();
         let call = self
             .parts
             .identity
@@ -433,9 +430,7 @@ impl Transport for GrpcTransport {
 }
 
 /// Decodes a response. A decoding failure is `Broken`, because the request did reach the receiver.
-pub(super) fn decode_answer<T: serde::de::DeserializeOwned>(
-    bytes: &[u8],
-) -> Result<T, TransportError> {
+fn decode_answer<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<T, TransportError> {
     codec::decode(bytes)
         .map_err(|error| TransportError::Broken { why: format!("malformed response: {error}") })
 }

@@ -15,7 +15,7 @@
 //! | [`link`] | actor and pure core of the link to one remote node |
 //! | `dial`, [`greeting`] | opening a connection, and finding out who is at its other end |
 //! | [`relay`] | reaching a node through a third one |
-//! | `channels`, `stream_pd`, `send_snapshot` | traffic that does not use a link |
+//! | `channels`, `ordered`, `send_snapshot` | traffic that does not use a link |
 //! | [`server`], `connection`, `admission`, `service`, `receive_snapshot` | the server side |
 //! | [`folder`], [`limiter`] | the directory and the bandwidth of a snapshot in transit |
 //! | `strangers` | limits for clients that have not signed in |
@@ -45,6 +45,7 @@ pub mod limiter;
 pub mod link;
 pub mod node;
 pub mod options;
+mod ordered;
 pub mod port;
 mod reads;
 mod receive_snapshot;
@@ -55,7 +56,6 @@ mod sender;
 pub mod server;
 mod service;
 mod strangers;
-mod stream_pd;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 pub mod tls;

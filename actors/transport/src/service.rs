@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tonic::{Request, Response, Status, Streaming};
-use troupe_runtime::observe;
+use troupe_runtime::observe::{self, Report};
 use troupe_runtime::trace::{self, OpenSpan, TraceHeader};
 use troupe_types::codec;
 use troupe_types::command::{ReadCommand, SMALL_READ};
@@ -92,6 +92,7 @@ const MAX_RESPONSE_FRAME_BYTES: usize = 2 << 20;
 impl proto::node_server::Node for NodeService {
     type RegionsStream = AnswerStream<proto::RegionAnswers>;
     type TimestampsStream = AnswerStream<proto::PdAnswer>;
+    type ProbesStream = AnswerStream<proto::InspectAnswer>;
     type RelayStream = AnswerStream<proto::RelayChunk>;
 
     async fn greet(
@@ -221,12 +222,19 @@ impl proto::node_server::Node for NodeService {
         Ok(Response::new(proto::InspectAnswer { answer: wire::to_bytes(&report) }))
     }
 
-    async fn probe(
+    async fn probes(
         &self,
-        request: Request<proto::GreetCall>,
-    ) -> Result<Response<proto::Ack>, Status> {
-        self.check_cluster(request.get_ref().cluster)?;
-        Ok(Response::new(proto::Ack {}))
+        request: Request<Streaming<proto::ProbeCall>>,
+    ) -> Result<Response<Self::ProbesStream>, Status> {
+        let service = self.clone();
+        let answers = request.into_inner().map(move |call| {
+            let proto::ProbeCall { cluster, wants_health } = call?;
+            service.check_cluster(cluster)?;
+            let notes = || Report::Health(service.parts.env.observer.health.notes());
+            let answer = if wants_health { wire::to_bytes(&notes()) } else { Bytes::new() };
+            Ok(proto::InspectAnswer { answer })
+        });
+        Ok(Response::new(Box::pin(answers.take_until(self.reached(Phase::Draining)))))
     }
 
     async fn relay(

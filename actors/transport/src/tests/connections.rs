@@ -111,7 +111,7 @@ async fn the_window_for_responses_fits_the_distance() {
         net.directory.set_round_trips([(NodeId(2), Duration::from_millis(round_trip_ms))]);
         let mut client =
             dial::dial(&net.parts, &address, dial::Expect::Anyone).await.unwrap().client;
-        tokio::spawn(async move { client.probe(proto::GreetCall::default()).await });
+        tokio::spawn(async move { client.greet(proto::GreetCall::default()).await });
         let socket = listener.accept().await.unwrap().0;
         let handshake = h2::server::Builder::new().max_send_buffer_size(1 << 30).handshake(socket);
         let mut server: h2::server::Connection<_, Bytes> = handshake.await.unwrap();
@@ -279,6 +279,8 @@ async fn a_connection_for_rare_calls_is_closed_once_it_is_idle() {
     let env = net.env.clone().with(|it| it.clock = clock.clone());
     let transport = GrpcTransport::start(LinkParts { env, ..net.parts.clone() }, ActorId(0));
     transport.inspect(NodeId(2), Query::Trace(1), net.deadline(60_000)).await.unwrap();
+    let timestamps = PdRequest::Timestamps { count: 1 };
+    transport.call_pd(&net.address, timestamps, net.deadline(60_000)).await.unwrap().unwrap();
     assert!(net.directory_there.presence(NodeId(1)).is_some());
     clock.1.store(11, Ordering::SeqCst);
     // A probe of any node tidies up.

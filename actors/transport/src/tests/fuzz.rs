@@ -55,6 +55,7 @@ fn messages() -> Vec<(&'static str, Vec<u8>)> {
         ("Support", support.encode_to_vec()),
         ("Raft", raft.encode_to_vec()),
         ("Inspect", inspect.encode_to_vec()),
+        ("Probes", wire::proto::ProbeCall { cluster, wants_health: true }.encode_to_vec()),
     ];
     own.into_iter().chain(others).collect()
 }

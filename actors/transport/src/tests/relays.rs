@@ -49,8 +49,8 @@ impl Triangle {
     }
 
     /// Returns whether each kind of call succeeds.
-    async fn calls(&self) -> [bool; 6] {
-        let Net { transport, address, .. } = &self.net;
+    async fn calls(&self) -> [bool; 8] {
+        let Net { transport, address, directory, .. } = &self.net;
         let (source, deadline) = (tempfile::tempdir().unwrap(), self.net.deadline(30_000));
         let snapshot = snapshots::snapshot(source.path(), &[&vec![7; 5 << 20]]);
         let support = SupportRequest { from: StoreId(1), ..support::request() };
@@ -60,6 +60,8 @@ impl Triangle {
             transport.call_pd(address, PdRequest::Cluster, deadline).await.is_ok(),
             transport.ask_support(REMOTE, support, deadline).await.is_ok(),
             transport.inspect(NodeId(2), Query::Trace(1), deadline).await.is_ok(),
+            transport.inspect(NodeId(2), Query::Health, deadline).await.is_ok(),
+            transport.probe(NodeId(2), directory.relay_to(NodeId(2)), deadline).await.is_ok(),
             transport.send_snapshot(REMOTE, snapshot).await.is_ok(),
         ]
     }
@@ -76,15 +78,15 @@ impl Triangle {
 async fn every_kind_of_traffic_takes_the_relay() {
     for has_tls in [false, true] {
         let mut triangle = Triangle::of_members(has_tls);
-        assert_eq!(triangle.calls().await, [true; 6]);
+        assert_eq!(triangle.calls().await, [true; 8]);
         let net = &triangle.net;
         net.transport.send_raft(REMOTE, vec![envelope(CLUSTER, REMOTE, 1)], TraceTags::NONE);
         until("a message arrives", || !net.there.raft.lock().unwrap().is_empty()).await;
 
         triangle.relay.take().unwrap().stop(&triangle.net.env, Duration::from_secs(5)).await;
-        assert_eq!(triangle.calls().await, [false; 6]);
+        assert_eq!(triangle.calls().await, [false; 8]);
         triangle.net.directory.set_relay(NodeId(2), None);
-        assert_eq!(triangle.calls().await, [true; 6]);
+        assert_eq!(triangle.calls().await, [true; 8]);
     }
 }
 
@@ -143,7 +145,7 @@ async fn the_receiver_checks_the_sender_and_not_the_relay() {
     let triangle = Triangle::of_members(true);
     triangle.net.directory_there.update(&[(node(1, "10.0.0.4:1"), vec![StoreId(1)])]);
     assert!(triangle.tunnel(2).await.is_ok());
-    assert_eq!(triangle.calls().await, [false; 6]);
+    assert_eq!(triangle.calls().await, [false; 8]);
 }
 
 #[actix::test]
