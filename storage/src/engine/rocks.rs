@@ -53,6 +53,7 @@ mod files;
 mod ingest;
 mod layout;
 mod options;
+mod priority;
 mod reclaim;
 mod seek;
 mod shadow;

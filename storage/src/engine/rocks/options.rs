@@ -92,8 +92,7 @@ impl RocksOptions {
     /// Returns the database-wide options.
     pub(super) fn database(&self, encryption: &Encryption) -> Result<Options, StorageError> {
         let mut env = super::encrypted::env(encryption)?;
-        // Compaction yields to requests; flushes keep their priority, as writes wait for them.
-        env.lower_thread_pool_cpu_priority();
+        super::priority::start_compaction_threads(&mut env, self.compactions());
         // Use prefix filters only on request, or a scan would skip the files that lack its first key.
         let mut options = defaults_with("prefix_seek_opt_in_only=true");
         options.set_env(&env);
