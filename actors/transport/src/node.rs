@@ -223,7 +223,7 @@ pub trait RegionService: Send + Sync + 'static {
     /// been written as part of another request.
     fn count_writes(&self, _region: RegionId, _keys: &mut dyn Iterator<Item = Key>) {}
 
-    /// Serves transactional point reads from one snapshot, if this node has the Region's lease.
+    /// Serves point reads from one snapshot, if this node has the Region's lease.
     /// A read gets no reply here if it would wait or fail, and the list may end early.
     fn get_at_once(&self, _target: RegionTarget, _gets: &[ReadCommand]) -> Vec<Option<ReadReply>> {
         Vec::new()

@@ -5,7 +5,7 @@
 //! | this one | the table of methods |
 //! | `state` | what the node keeps between requests |
 //! | `batch` | `BatchCommands`, which carries most of them on one stream |
-//! | `puts`, `gets` | combine puts, and transactional gets, that arrive together |
+//! | `puts`, `gets` | combine puts, and gets, that arrive together |
 //! | `health` | tells clients how slow this node is |
 //! | `context` | checks the Region and the keys of a request |
 //! | `failure` | errors in the form that clients expect |

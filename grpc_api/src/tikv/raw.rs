@@ -16,7 +16,7 @@ static CRC_64: crc::Crc<u64> = crc::Crc::<u64>::new(&crc::CRC_64_XZ);
 
 type Result<T> = std::result::Result<T, ServiceError>;
 
-fn check_family(name: &str) -> Result<()> {
+pub(super) fn check_family(name: &str) -> Result<()> {
     match name {
         "" | "default" => Ok(()),
         _ => Err(ServiceError::new(
@@ -80,12 +80,15 @@ impl RegionCall {
 }
 
 pub(super) async fn get(call: &RegionCall, request: RawGetRequest) -> Result<RawGetResponse> {
-    let row = call.read(&request.cf, request.key).await?;
-    Ok(RawGetResponse {
+    call.read(&request.cf, request.key).await.map(get_response)
+}
+
+pub(super) fn get_response(row: Option<RawRow>) -> RawGetResponse {
+    RawGetResponse {
         not_found: row.is_none(),
         value: row.map(|it| it.value).unwrap_or_default(),
         ..Default::default()
-    })
+    }
 }
 
 pub(super) async fn get_ttl(

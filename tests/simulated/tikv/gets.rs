@@ -13,22 +13,33 @@ fn name(text: &str) -> Key {
 }
 
 impl Wire {
-    /// Sends one batch, and returns the replies in the order of `gets`.
-    async fn get_together(&self, node: NodeId, gets: &[GetRequest]) -> Vec<GetResponse> {
-        let requests = gets.iter().map(|it| Request { cmd: Some(Cmd::Get(it.clone())) }).collect();
-        let batch =
-            BatchCommandsRequest { requests, request_ids: (0..gets.len() as u64).collect() };
+    /// Sends one batch, and returns the replies in the order of `commands`.
+    async fn send_together(&self, node: NodeId, commands: Vec<Cmd>) -> Vec<Reply> {
+        let count = commands.len();
+        let requests = commands.into_iter().map(|it| Request { cmd: Some(it) }).collect();
+        let batch = BatchCommandsRequest { requests, request_ids: (0..count as u64).collect() };
         let message = frame(&batch.encode_to_vec());
         let mut stream = self.open(node, "/tikvpb.Tikv/BatchCommands", message, true).await;
         let mut replies = BTreeMap::new();
         while let Ok(message) = stream.next::<BatchCommandsResponse>().await {
             for (id, response) in message.request_ids.into_iter().zip(message.responses) {
-                let Some(Reply::Get(reply)) = response.cmd else { panic!("{response:?}") };
-                assert!(replies.insert(id, reply).is_none(), "{id} was answered twice");
+                assert!(replies.insert(id, response.cmd.unwrap()).is_none(), "{id} came twice");
             }
         }
-        assert_eq!(replies.len(), gets.len());
+        assert_eq!(replies.len(), count);
         replies.into_values().collect()
+    }
+
+    async fn get_together(&self, node: NodeId, gets: &[GetRequest]) -> Vec<GetResponse> {
+        let replies = self.send_together(node, gets.iter().cloned().map(Cmd::Get).collect()).await;
+        let open = |reply| if let Reply::Get(it) = reply { it } else { panic!("{reply:?}") };
+        replies.into_iter().map(open).collect()
+    }
+
+    async fn raw_get_together(&self, node: NodeId, gets: &[RawGetRequest]) -> Vec<RawGetResponse> {
+        let commands = gets.iter().cloned().map(Cmd::RawGet).collect();
+        let open = |reply| if let Reply::RawGet(it) = reply { it } else { panic!("{reply:?}") };
+        self.send_together(node, commands).await.into_iter().map(open).collect()
     }
 
     /// Returns how many snapshots `node` has taken so far.
@@ -85,6 +96,41 @@ fn gets_share_a_snapshot_but_not_their_timestamps_or_errors() {
 
         let follower = wire.others(node)[0];
         let refused = wire.get_together(follower, &[get("a", now)]).await.remove(0);
+        assert!(refused.region_error.unwrap().not_leader.is_some());
+    });
+}
+
+#[test]
+fn raw_gets_share_a_snapshot_but_not_their_errors() {
+    with_wire(async |wire| {
+        let raw = |text: &str| raw_key(0, text.as_bytes());
+        for (key, bytes, ttl) in [("a", 2, 0), ("large", 100_000, 0), ("expired", 1, 1)] {
+            let (key, value) = (raw(key), vec![b'v'; bytes].into());
+            let (node, context) = wire.route(&key).await;
+            let put = RawPutRequest { context, key, value, ttl, ..Default::default() };
+            let response: RawPutResponse =
+                wire.call(node, "/tikvpb.Tikv/RawPut", &put).await.unwrap();
+            assert_eq!(response, Default::default());
+        }
+        sleep(2 * SECOND).await;
+        let (node, context) = wire.route(&raw("a")).await;
+        let get = |key| RawGetRequest { context: context.clone(), key, cf: String::new() };
+        let mut gets = ["a", "missing", "large", "expired", "a", "a"].map(|key| get(raw(key)));
+        gets[4].cf = "write".to_owned();
+        gets[5].context.as_mut().unwrap().region_epoch = None;
+        let replies = wire.raw_get_together(node, &gets).await;
+        let found = Vec::from_iter(replies.iter().map(|it| (it.value.len(), it.not_found)));
+        assert_eq!(found[..4], [(2, false), (0, true), (100_000, false), (0, true)]);
+        assert!(replies[4].error.contains("column family"));
+        assert!(replies[5].region_error.as_ref().unwrap().epoch_not_match.is_some());
+        let replies = wire.raw_get_together(node, &[get(name("a")), get(raw("a"))]).await;
+        assert!(!replies[0].error.is_empty() && replies[1].value == "vv");
+
+        let (snapshots, gets) = (wire.snapshots(node), vec![get(raw("a")); 100]);
+        assert!(wire.raw_get_together(node, &gets).await.iter().all(|it| it.value == "vv"));
+        assert!(wire.snapshots(node) - snapshots < 10);
+
+        let refused = wire.raw_get_together(wire.others(node)[0], &gets[..1]).await.remove(0);
         assert!(refused.region_error.unwrap().not_leader.is_some());
     });
 }

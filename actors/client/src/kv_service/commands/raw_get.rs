@@ -2,8 +2,10 @@
 use super::KvService;
 use crate::routing::{Causes, Group, Quota};
 use crate::{CallOptions, ServedBy, ServiceError};
+use troupe_runtime::trace;
 use troupe_types::access::Level;
-use troupe_types::command::RawRow;
+use troupe_types::command::{RawRow, SMALL_VALUE};
+use troupe_types::request::RegionTarget;
 use troupe_types::{Key, ReadCommand, ReadReply};
 
 impl KvService {
@@ -50,6 +52,29 @@ impl KvService {
     ) -> Result<Vec<Option<RawRow>>, ServiceError> {
         self.admit_external_keys(Level::Read, &keys, options).await?;
         self.raw_rows(keys, self.client.allow_unpaged(options), options).await
+    }
+
+    /// Reads those of `keys` that need no waiting, from one snapshot of a Region that this node leads.
+    /// The others get `None`, and the list may end early.
+    #[must_use]
+    pub fn raw_gets_at_once(
+        &self,
+        target: RegionTarget,
+        keys: Vec<Key>,
+        options: &CallOptions,
+    ) -> Vec<Option<Option<RawRow>>> {
+        if self.admit_keys(Level::Read, &keys, options).is_err() {
+            return Vec::new();
+        }
+        let max_bytes = SMALL_VALUE.min(self.client.read_bytes);
+        let get = |key| ReadCommand::RawGet { keys: vec![key], max_bytes };
+        let (gets, tags) = (Vec::from_iter(keys.into_iter().map(get)), options.tags.clone());
+        let replies = trace::with_tags(tags, || self.client.local.get_at_once(target, &gets));
+        let row = |reply| match reply {
+            Some(ReadReply::Values(mut rows)) => rows.pop(),
+            _ => None,
+        };
+        replies.into_iter().map(row).collect()
     }
 
     async fn raw_rows(

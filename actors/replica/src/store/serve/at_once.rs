@@ -29,10 +29,11 @@ impl StoreHandle {
         let (in_memory, now) = (snapshot.in_memory(), self.env.clock.unix());
         let rows = in_memory.as_deref().unwrap_or(&*snapshot);
         let read = |(get, is_admitted): (&ReadCommand, bool)| {
-            let ts = get.view().filter(|_| is_admitted)?.ts;
-            let reply =
-                self.lengths.read(rows, get, now).ok().filter(|it| has_all_rows(it, get))?;
-            if self.check_history(target, ts, self.suspect(get), None) != Ok(None) {
+            let reply = is_admitted.then(|| self.lengths.read(rows, get, now))?;
+            let reply = reply.ok().filter(|it| has_all_rows(it, get))?;
+            if let Some(view) = get.view()
+                && self.check_history(target, view.ts, self.suspect(get), None) != Ok(None)
+            {
                 return None;
             }
             self.count_get(&handle, get, reply)
@@ -42,10 +43,15 @@ impl StoreHandle {
 
     /// Does what must precede the snapshot. Returns whether `get` may use it.
     fn admit_get(&self, get: &ReadCommand) -> bool {
-        let ReadCommand::TxnGet { keys, view, max_bytes, .. } = get else { return false };
+        let (ReadCommand::RawGet { keys, max_bytes } | ReadCommand::TxnGet { keys, max_bytes, .. }) =
+            get
+        else {
+            return false;
+        };
+        let is_expected = |ts| ts == Timestamp::MAX || self.oracle_time.is_expected(ts);
         keys.len() <= MAX_INLINE_KEYS
             && *max_bytes <= MAX_INLINE_BYTES
-            && (view.ts == Timestamp::MAX || self.oracle_time.is_expected(view.ts))
+            && get.view().is_none_or(|view| is_expected(view.ts))
             && self.note_read(get).is_empty()
     }
 
@@ -66,8 +72,11 @@ impl StoreHandle {
 
 /// Returns whether `reply` says of each key whether it has a row.
 fn has_all_rows(reply: &ReadReply, get: &ReadCommand) -> bool {
-    let (ReadReply::TxnValues(values), ReadCommand::TxnGet { keys, .. }) = (reply, get) else {
-        return false;
-    };
-    values.len() == keys.len() && values.iter().all(|it| matches!(it, TxnValue::Row(_)))
+    match (reply, get) {
+        (ReadReply::Values(rows), ReadCommand::RawGet { keys, .. }) => rows.len() == keys.len(),
+        (ReadReply::TxnValues(values), ReadCommand::TxnGet { keys, .. }) => {
+            values.len() == keys.len() && values.iter().all(|it| matches!(it, TxnValue::Row(_)))
+        }
+        _ => false,
+    }
 }
