@@ -9,6 +9,7 @@
 #   expect EXPRESSION                  checks that a jq expression is true of the last BODY
 #   wait_until SECONDS WHAT COMMAND    retries COMMAND until it succeeds; fails on timeout
 #   kill_node N · restart_node N       kills with -9 · restarts with the same command line
+#   fault JSON · undo_faults           posts to /v1/faults · undoes all; needs `# options: --faults`
 #   join_node [ARGS]                   starts another node, which gets the next number
 #   troupe ARGS · ctl ARGS             runs `troupe` · `troupe ctl`; sets BODY to its JSON output
 #   start_load · stop_load             starts the writers of load.py · stops them and checks their writes
@@ -137,6 +138,14 @@ restart_node() {
     disown "$pid"
     jq ".nodes[$1 - 1].pid = $pid" "$TROUPE_CONTROL" >"$next"
     mv "$next" "$TROUPE_CONTROL"
+}
+
+fault() { post /v1/faults "$1" && expect_status 201; }
+undo_faults() { delete /v1/faults && expect_status 200; }
+# PATTERN: succeeds if an event of the demo's timeline matches.
+has_happened() {
+    get /v1/faults/timeline
+    jq -e --arg pattern "$1" 'any(.events[]; .text | test($pattern))' <<<"$BODY" >/dev/null
 }
 
 is_ready() { curl -sS -f --max-time 5 -o "$TROUPE_SCRATCH/ready" "$(url "$1")/readyz"; }

@@ -221,6 +221,9 @@ const BROKEN: &[Broken] = &[
     ("gc.life-time", |c| c.gc.life_time = Duration::from_secs(59)),
     ("http.workers", |c| c.http.workers = 0),
     ("http.allowed-hosts", |c| c.http.allowed_hosts.push("http://x".into())),
+    ("http.allowed-origins", |c| c.http.allowed_origins.push("*".into())),
+    ("http.allowed-origins", |c| c.http.allowed_origins.push("http://x/".into())),
+    ("http.allowed-origins", |c| c.http.allowed_origins.push("https://x:443".into())),
 ];
 
 #[test]

@@ -68,10 +68,14 @@ const ABOUT: &str = "A distributed key-value database. In JSON, a string stands 
 /// Builds the OpenAPI document for this server version. Without TLS, credentials are optional.
 #[must_use]
 pub fn document(version: &str, has_tls: bool) -> OpenApi {
+    describe(&crate::routes::all(), version, has_tls)
+}
+
+pub(crate) fn describe(operations: &[&'static Operation], version: &str, has_tls: bool) -> OpenApi {
     let mut schemas = Schemas::new();
     schema::<ProblemBody>(&mut schemas);
     let mut paths: BTreeMap<String, PathItem> = BTreeMap::new();
-    for operation in crate::routes::all() {
+    for operation in operations {
         let described = described(operation, &mut schemas).securities(security(operation, has_tls));
         let item = PathItem::new(method(operation.verb), described);
         match paths.get_mut(&shown_path(operation.path)) {

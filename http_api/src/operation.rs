@@ -254,6 +254,9 @@ impl Operation {
     }
 }
 
+/// May add middleware to the route of an operation. It is called while a server starts.
+pub type Wrap = fn(&Operation, Route) -> Route;
+
 /// Defaults for an operation: a GET with no parameters or body, for administrators only.
 pub const READ: Operation = Operation {
     verb: Verb::Get,

@@ -2,6 +2,7 @@
 use crate::gate::socket::Socket;
 use crate::gate::{DISCONNECT_TIMEOUT, gate, http2, listener};
 use crate::limits::connection::Connection;
+use crate::operation::{Operation, Wrap};
 use crate::services::traces::gather_traces;
 use crate::state::{Api, HttpParts, HttpState};
 use crate::{openapi, routes};
@@ -35,8 +36,13 @@ impl HttpState {
     /// # Errors
     /// Fails if two metrics have the same name, which is a bug.
     pub fn new(parts: HttpParts) -> Result<Arc<Self>, prometheus::Error> {
-        Self::serving(Api { operations: routes::all(), document: openapi::document }, parts)
+        Self::serving(api(&[], |_, route| route), parts)
     }
+}
+
+fn api(extra: &'static [Operation], wrap: Wrap) -> Api {
+    let operations = routes::all().into_iter().chain(extra).collect();
+    Api { operations, document: openapi::describe, wrap }
 }
 
 /// A handle to a running server. Dropping it does not stop the server; call `stop`.
@@ -86,8 +92,18 @@ impl HttpServer {
 /// # Errors
 /// Fails if the listener is unusable or the thread cannot be spawned.
 pub fn start(listener: TcpListener, parts: HttpParts) -> io::Result<HttpServer> {
+    start_with(listener, parts, &[], |_, route| route)
+}
+
+/// Like [`start`], with further operations, and with `wrap` applied to every route.
+pub fn start_with(
+    listener: TcpListener,
+    parts: HttpParts,
+    extra: &'static [Operation],
+    wrap: Wrap,
+) -> io::Result<HttpServer> {
     let (address, socket) = (listener.local_addr()?, listener.try_clone()?);
-    let state = HttpState::new(parts).map_err(io::Error::other)?;
+    let state = HttpState::serving(api(extra, wrap), parts).map_err(io::Error::other)?;
     let (sender, receiver) = mpsc::channel();
     let shared = state.clone();
     let thread = std::thread::Builder::new().name("http".to_owned()).spawn(move || {
@@ -211,7 +227,7 @@ pub fn app(
     >,
 > {
     App::new()
+        .configure(|config| routes::register(config, &state.api.operations, state.api.wrap))
         .app_data(web::Data::from(state))
-        .configure(routes::configure)
         .wrap(middleware::from_fn(gate))
 }

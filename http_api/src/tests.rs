@@ -21,6 +21,7 @@ mod malformed;
 mod modules;
 mod node;
 mod node_history;
+mod origins;
 mod patch;
 mod permissions;
 mod placement;

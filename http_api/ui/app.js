@@ -9,6 +9,7 @@ import { switchTo, token } from "./token.js";
 import { Actors } from "./pages/actors.js";
 import { Calls } from "./pages/calls.js";
 import { Data } from "./pages/data.js";
+import { Faults } from "./pages/faults.js";
 import { Geography } from "./pages/geo.js";
 import { Indexes } from "./pages/indexes.js";
 import { Jobs } from "./pages/jobs.js";
@@ -42,6 +43,7 @@ const PAGES = [
   ["settings", "Settings", "s", Settings],
   ["logs", "Logs", "l", Logs],
 ];
+const DEMO_PAGES = [...PAGES, ["faults", "Faults", "f", Faults]];
 /** Pages for one item, and the list that each belongs to. */
 const DETAILS = new Map([["trace", ["traces", Trace]], ["calls", ["traces", Calls]], ["region", ["regions", Region]]]);
 
@@ -51,12 +53,12 @@ function toggleTheme() {
   localStorage.theme = dataset.theme = isDark ? "light" : "dark";
 }
 
-function useShortcuts(showHelp) {
+function useShortcuts(pages, showHelp) {
   useEffect(() => {
     let previous;
     const onKey = (event) => {
       if (event.ctrlKey || event.metaKey || event.altKey || event.target.closest("input, textarea, select, dialog")) return;
-      const page = previous === "g" && PAGES.find(([, , key]) => key === event.key);
+      const page = previous === "g" && pages.find(([, , key]) => key === event.key);
       previous = event.key;
       if (page) location.hash = `#/${page[0]}`;
       else if (event.key === "/") document.querySelector(".top input").focus();
@@ -68,18 +70,18 @@ function useShortcuts(showHelp) {
     };
     addEventListener("keydown", onKey);
     return () => removeEventListener("keydown", onKey);
-  }, []);
+  }, [pages]);
 }
 
 const keys = (...names) => names.map((name) => html`<kbd>${name}</kbd>${" "}`);
 
-const Help = ({ onClose }) => html`<${Dialog} title="Keyboard shortcuts" onClose=${onClose}>
+const Help = ({ pages, onClose }) => html`<${Dialog} title="Keyboard shortcuts" onClose=${onClose}>
   <${Facts} prose facts=${[
     [keys("/"), "Find a key, Region, actor, trace or start timestamp"],
     [keys("Space"), "Hold the page still, or let it go on"],
     [keys("c"), "Copy the curl line"],
     [keys("↑", "↓"), "Move between the messages of a trace"],
-    ...PAGES.map(([, name, key]) => [keys("g", key), `Go to ${name}`]),
+    ...pages.map(([, name, key]) => [keys("g", key), `Go to ${name}`]),
   ]} />
   <div><button onClick=${onClose}>Close</button></div>
 <//>`;
@@ -97,14 +99,16 @@ function App() {
   const whoami = useFetch("/v1/auth/whoami");
   const signInProblem = refusal ?? (whoami.status === 401 && whoami.problem);
   useEffect(() => addEventListener("hashchange", () => setRoute(currentRoute())), []);
-  useShortcuts(() => setHelp(true));
-  const [section, component] = DETAILS.get(route.page) ?? [route.page, PAGES.find(([page]) => page === route.page)?.[3]];
+  const hasFaults = Boolean(whoami.headers?.has("kv-faults"));
+  const pages = hasFaults ? DEMO_PAGES : PAGES;
+  useShortcuts(pages, () => setHelp(true));
+  const [section, component] = DETAILS.get(route.page) ?? [route.page, pages.find(([page]) => page === route.page)?.[3]];
   return html`
     <header class="top">
       <button class="unseen" onClick=${() => document.querySelector("main").focus()}>Skip to the content</button>
       <a class="brand" href="#/overview"><img src="icon.svg" alt="" width="18" height="18" />Troupe</a>
       <nav aria-label="Pages">
-        ${PAGES.map(([page, name]) => html`<a href="#/${page}" aria-current=${page === section ? "page" : null}>${name}</a>`)}
+        ${pages.map(([page, name]) => html`<a href="#/${page}" aria-current=${page === section ? "page" : null}>${name}</a>`)}
       </nav>
       <${Field} label=${innerWidth < 1440 ? "Search" : "Key, Region, actor, trace"} onEnter=${(text) => text && (location.hash = search(text))} />
       <button title="Hold the page still (Space)" aria-pressed=${String(isHeld)} onClick=${toggleHold}>${isHeld ? "Held" : lostSince ? "✕ Lost" : stale ? "▲ Stale" : "● Live"}</button>
@@ -115,9 +119,9 @@ function App() {
     ${lostSince && html`<p class="lost" role="alert">✕ No connection since ${time(lostSince)}. Trying again.</p>`}
     ${!lostSince && stale && html`<p class="stale" role="alert">▲ Some figures have not been updated since ${time(stale.failedAt)}: ${stale.problem.detail}</p>`}
     <main tabindex="-1">
-      ${signInProblem ? html`<${SignIn} problem=${signInProblem} />` : html`<${Page} key=${route.page + route.id} component=${component} route=${route} />`}
+      ${signInProblem ? html`<${SignIn} problem=${signInProblem} />` : (component || whoami.path) && html`<${Page} key=${route.page + route.id} component=${component} route=${{ ...route, hasFaults }} />`}
     </main>
-    ${hasHelp && html`<${Help} onClose=${() => setHelp(false)} />`}
+    ${hasHelp && html`<${Help} pages=${pages} onClose=${() => setHelp(false)} />`}
     <svg class="unseen" aria-hidden="true">
       <pattern id="hatch" width="5" height="5" patternUnits="userSpaceOnUse" patternTransform="rotate(45)">
         <rect width="5" height="5" /><line y2="5" />

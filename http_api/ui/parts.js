@@ -9,6 +9,8 @@ import { token } from "./token.js";
 export const html = htm.bind(h);
 
 const REORDER_MS = 5000;
+/** On a phone, each row of a table with more columns becomes a block of labelled cells. */
+const MAX_NARROW_COLUMNS = 3;
 
 /** The page's title, which states the answer, and a sentence of context. */
 export function Heading({ title, lead, children }) {
@@ -74,15 +76,18 @@ export function Table({ source = {}, rows, columns, empty, mark, steadyBy, limit
   const shown = useSteadyOrder(rows, steadyBy, element)?.slice(0, limit);
   if (!shown) return html`<${Pending} of=${source} />`;
   if (!shown.length) return html`<div class="body soft">${empty}</div>`;
-  return html`<div class="scroll"><table ref=${element}>
+  return html`<div class="scroll"><table ref=${element} class=${columns.length > MAX_NARROW_COLUMNS ? "stacks" : ""}>
     <thead><tr>${columns.map(([title, , kind]) => (title ? html`<th scope="col" class=${kind}>${title}</th>` : html`<td class="untitled" />`))}</tr></thead>
     <tbody>${shown.map(
       (row) => html`<tr key=${steadyBy?.(row)} class=${mark?.(row) || ""}>
-        ${columns.map(([, cell, kind]) => html`<td class=${kind}>${cell(row)}</td>`)}
+        ${columns.map(([title, cell, kind]) => html`<td class=${kind} data-title=${typeof title === "string" ? title : ""}>${cell(row)}</td>`)}
       </tr>`,
     )}</tbody>
   </table></div>`;
 }
+
+/** Returns whether the page is laid out for a phone, as in style.css. */
+export const isNarrow = () => innerWidth < 700;
 
 export const percent = (part, whole) => `${Math.max(0, Math.min(100, (100 * part) / (whole || 1)))}%`;
 

@@ -4,7 +4,9 @@ import assert from "node:assert/strict";
 import createClient from "openapi-fetch";
 import type { paths } from "./schema.js";
 
-const client = createClient<paths>({ baseUrl: process.argv[2] });
+// openapi-fetch sends every body as JSON. With this type, the server takes a value out of its quotes.
+const headers = { "Content-Type": "application/vnd.troupe.text+json" };
+const client = createClient<paths>({ baseUrl: process.argv[2], headers });
 const get = (key: string) => client.GET("/v1/kv/keys/{key}", { params: { path: { key } } });
 
 async function valueOf(key: string) {
@@ -14,12 +16,7 @@ async function valueOf(key: string) {
 }
 
 for (const [key, body] of [["ts/a", "41"], ["ts/b ?é", 'say "é"']]) {
-  // By default, openapi-fetch sends every body as JSON, whatever its media type.
-  const { error } = await client.PUT("/v1/kv/keys/{key}", {
-    params: { path: { key } },
-    body,
-    bodySerializer: (body) => body,
-  });
+  const { error } = await client.PUT("/v1/kv/keys/{key}", { params: { path: { key } }, body });
   assert.equal(error, undefined);
   assert.equal(await valueOf(key), body);
 }

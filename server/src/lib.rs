@@ -48,12 +48,7 @@ fn run(cli: Cli) -> Result<ExitCode, CliError> {
     }
     match cli.command {
         Command::Start(args) => start::run(&args),
-        Command::Demo(args) => {
-            logs::init(&args.log_config()?)?;
-            sys::create_private_files();
-            let run = if args.geo { demo::run_in_regions } else { demo::run };
-            Ok(run(args.into()))
-        }
+        Command::Demo(args) => demo::run_command(args),
         Command::Init(args) => privately(|| certs::init(&args)),
         Command::Clone(args) => privately(|| clone::run(&args)),
         Command::Cert(command) => privately(|| certs::run(&cli.client, &command)),

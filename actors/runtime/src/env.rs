@@ -1,12 +1,12 @@
 //! An actor's environment: clock, randomness, workers for blocking work, the registry, the trace
 //! ring and (in tests) fault injection. The simulator supplies its own version of each.
 use crate::cluster_clock::ClusterClock;
-use crate::registry::Registry;
+use crate::registry::{ActorEntry, Registry};
 use crate::trace::TraceRing;
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::task::{Poll, Waker};
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -172,6 +172,15 @@ pub enum FaultPoint {
 pub trait Faults: Send + Sync + 'static {
     /// Called at each fault point. May panic.
     fn hit(&self, point: FaultPoint, region: RegionId);
+
+    /// Called for each new incarnation of an actor.
+    fn meet(&self, _actor: &ActorEntry, _target: Weak<dyn Crash>) {}
+}
+
+/// An incarnation of an actor that can be made to panic.
+pub trait Crash: Send + Sync {
+    /// Queues a message whose handler panics, and wakes the actor for it. Returns `false` if it is down.
+    fn crash(&self) -> bool;
 }
 
 /// Never injects a fault.

@@ -123,5 +123,8 @@ section! {
         /// and the node's own addresses. The check stops third-party web pages from reaching a
         /// local node.
         allowed_hosts: Vec<String> = Vec::new(),
+        /// Web pages that may use the JSON API from a browser, e.g. `https://app.example.com`.
+        /// Without TLS, such a page has full access.
+        allowed_origins: Vec<String> = Vec::new(),
     }
 }

@@ -30,6 +30,21 @@ pub(super) fn check(config: &Config) -> Vec<Finding> {
         let problem = format!("`{host}` is not a host name; list each name in full");
         findings.require(is_bare, "http.allowed-hosts", problem);
     }
+    for origin in &config.http.allowed_origins {
+        let is_exact = match origin.split_once("://") {
+            Some(("http", host)) if host.ends_with(":80") => false,
+            Some(("https", host)) if host.ends_with(":443") => false,
+            Some((scheme, host)) => {
+                !scheme.is_empty() && !host.is_empty() && !host.contains(['/', ' ', ',', '*'])
+            }
+            None => false,
+        };
+        let problem = format!(
+            "`{origin}` is not an origin as browsers send it, such as https://app.example.com or \
+             http://localhost:5173; leave out paths, wildcards and the default port"
+        );
+        findings.require(is_exact, "http.allowed-origins", problem);
+    }
     findings.0
 }
 

@@ -55,8 +55,8 @@ const fn advice_on(code: Code) -> Advice {
             "The Host header names another server, or the request came from a web page with a different origin \
              (scheme, host and port). Both are rejected so that a malicious page cannot reach a server on your machine.",
             "Use the address that the server was started with. If the server has other names, add them \
-             to `http.allowed-hosts`. A web application should send requests \
-             from its own backend, not from the browser.",
+             to `http.allowed-hosts`. To let a web page send requests, add its origin to \
+             `http.allowed-origins`.",
         ),
         Code::Unauthenticated => advice(
             "The client sent no credentials, a token that is unknown, expired or revoked, or a certificate \

@@ -21,6 +21,7 @@
 //! | work through a queue | [`Client::process`], [`Client::take`] |
 //! | follow changes | [`Client::watch`] |
 //! | call any other endpoint | [`Client::request`] |
+//! | test your code against a cluster that fails | [`testing::Cluster`] |
 //!
 //! The calls need a Tokio runtime. They cover the transactional space of keyspace 0.
 mod builder;
@@ -34,6 +35,7 @@ mod queue;
 mod row;
 mod scan;
 mod step;
+pub mod testing;
 mod transaction;
 mod txn;
 mod watch;

@@ -74,6 +74,10 @@ pub(super) fn throttle(
         Ok(Caller::Anonymous) | Err(_) => {
             if let Some(connection) = connection {
                 connection.billing.leave_seat();
+                // A browser sends one without credentials for each new URL. The request that follows refunds it.
+                if state.hosts.is_preflight(request.head()) {
+                    connection.note_credential(0);
+                }
             }
             if address.is_none_or(|address| state.strangers.admit(address)) {
                 return Ok(None);

@@ -134,6 +134,7 @@ pub async fn gate<B: MessageBody + 'static>(
             if is_last || is_dismissed || may_abandon_body(request.request()) {
                 reply.head_mut().set_connection_type(ConnectionType::Close);
             }
+            state.hosts.share(request.head(), reply.headers_mut());
             return Ok(request.into_response(reply));
         }
     };
@@ -148,6 +149,9 @@ pub async fn gate<B: MessageBody + 'static>(
     let mut response =
         answer::send(render_problem(response?, &state, &context), turn, &state, &context);
     finish(&state, &context, &mut response);
+    let (request, mut reply) = response.into_parts();
+    state.hosts.share(request.head(), reply.headers_mut());
+    let mut response = ServiceResponse::new(request, reply);
     if is_last
         || state.connections.are_draining()
         || (may_abandon_body(response.request()) && !has_read_body(&response, &state))

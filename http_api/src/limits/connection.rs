@@ -207,6 +207,11 @@ impl Connection {
     }
 }
 
+/// Closes the connection of `request`, so that its client gets no response.
+pub fn hang_up(request: &HttpRequest) {
+    Connection::of(request).inspect(|connection| connection.shut_down());
+}
+
 impl Drop for Connection {
     fn drop(&mut self) {
         if let Some((slots, since)) = &self.stream_of {

@@ -3,12 +3,13 @@
 //! A page can make a browser send requests to `127.0.0.1` in two ways. With DNS rebinding, the
 //! page's own name resolves to that address, and `Host` gives it away. Alternatively, it can send a
 //! cross-origin request whose response it cannot read, which `Sec-Fetch-Site` or `Origin` reveals.
-//! Programs such as curl send neither of these two headers.
+//! Programs such as curl send neither of these two headers. Pages in `http.allowed-origins` are let in,
+//! and their responses get the headers that CORS asks for.
 use crate::error::Problem;
 use crate::json::strict::shortened;
 use actix_web::dev::RequestHead;
 use actix_web::http::Method;
-use actix_web::http::header::{self, HeaderName};
+use actix_web::http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use std::collections::BTreeSet;
 use troupe_config::Config;
 use troupe_types::Code;
@@ -25,6 +26,7 @@ const LOCAL: [&str; 3] = ["localhost", "127.0.0.1", "[::1]"];
 /// The allowlist of host names.
 pub struct HostRule {
     allowed: BTreeSet<String>,
+    origins: Vec<String>,
 }
 
 impl HostRule {
@@ -43,7 +45,8 @@ impl HostRule {
             .iter()
             .map(|host| if host.contains(':') { format!("[{host}]") } else { host.clone() });
         let local = LOCAL.iter().map(|host| (*host).to_owned());
-        Self { allowed: local.chain(own).chain(certified).chain(configured).collect() }
+        let allowed = local.chain(own).chain(certified).chain(configured).collect();
+        Self { allowed, origins: config.http.allowed_origins.clone() }
     }
 
     /// Checks the host and origin of a request.
@@ -62,7 +65,43 @@ impl HostRule {
             );
             return Err(Problem::new(Code::BadHost, detail).with("host", host));
         }
-        check_page(head, host)
+        check_page(head, host).or_else(|problem| self.origin_of(head).map(drop).ok_or(problem))
+    }
+
+    /// Returns the origin of a request, if the settings name it.
+    fn origin_of<'a>(&self, head: &'a RequestHead) -> Option<&'a str> {
+        let is_named = |it: &&str| self.origins.iter().any(|own| own.eq_ignore_ascii_case(it));
+        text(head, &header::ORIGIN).filter(is_named)
+    }
+
+    /// Returns whether a browser asks if it may send a request for an allowed page.
+    pub(crate) fn is_preflight(&self, head: &RequestHead) -> bool {
+        head.method == Method::OPTIONS && self.origin_of(head).is_some()
+    }
+
+    /// Lets an allowed page read the response to its request.
+    #[inline]
+    pub(crate) fn share(&self, head: &RequestHead, reply: &mut HeaderMap) {
+        if !self.origins.is_empty() {
+            self.add_cors_headers(head, reply);
+        }
+    }
+
+    fn add_cors_headers(&self, head: &RequestHead, reply: &mut HeaderMap) {
+        reply.append(header::VARY, HeaderValue::from_static("Origin"));
+        let Some(origin) = self.origin_of(head).and(head.headers.get(header::ORIGIN)) else {
+            return;
+        };
+        reply.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin.clone());
+        reply.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static("*"));
+        if let Some(methods) = reply.get(header::ALLOW).filter(|_| self.is_preflight(head)).cloned()
+        {
+            reply.insert(header::ACCESS_CONTROL_ALLOW_METHODS, methods);
+            // The wildcard does not cover `Authorization`.
+            let headers = HeaderValue::from_static("*, Authorization");
+            reply.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, headers);
+            reply.insert(header::ACCESS_CONTROL_MAX_AGE, HeaderValue::from_static("600"));
+        }
     }
 
     fn is_allowed(&self, host: &str) -> bool {
@@ -85,7 +124,8 @@ fn check_page(head: &RequestHead, host: &str) -> Result<(), Problem> {
     if is_own {
         return Ok(());
     }
-    let detail = "web pages from another origin may not send requests to this server";
+    let detail = "web pages from another origin may not send requests to this server; to allow one, \
+                  add it to http.allowed-origins";
     Err(Problem::new(Code::BadHost, detail).with("origin", origin.unwrap_or("unknown")))
 }
 

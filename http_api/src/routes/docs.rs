@@ -104,9 +104,9 @@ pub const OPERATIONS: &[Operation] = &[
 ];
 
 async fn openapi(call: Call) -> HandlerResult {
-    let parts = &call.state.parts;
+    let (parts, api) = (&call.state.parts, &call.state.api);
     let build = || {
-        let document = (call.state.api.document)(parts.node.release(), parts.tls.is_some());
+        let document = (api.document)(&api.operations, parts.node.release(), parts.tls.is_some());
         (document.to_json().expect("invariant: the document is plain data") + "\n").into()
     };
     let document = call.state.openapi.get_or_init(build).clone();

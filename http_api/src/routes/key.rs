@@ -210,8 +210,8 @@ pub const OPERATIONS: &[Operation] = &[
         about: "The body is the value, unless its type is `application/vnd.troupe.text+json`: then it is the value \
                 as a JSON string. The status is 200 even for a new key, because \
                 an unconditional write does not read the key first. With `created` or `If-None-Match: *`, \
-                a new key returns 201. A client that sends every body as JSON stores a string with its quotes; \
-                give openapi-fetch `bodySerializer: (body) => body`.",
+                a new key returns 201. A client that sends every body as JSON stores a string with its quotes, \
+                so give openapi-fetch that content type in `createClient`.",
         params: &[
             KEY,
             KENC,

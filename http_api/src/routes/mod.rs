@@ -91,6 +91,7 @@ use crate::gate::answer;
 use crate::gate::call::Call;
 use crate::json::reply::to_body;
 use crate::json::strict::shortened;
+use crate::operation::Wrap;
 use actix_web::http::header::{self, HeaderName, HeaderValue};
 use actix_web::http::{Method, StatusCode};
 use actix_web::{HttpRequest, HttpResponse, HttpResponseBuilder, guard, web};
@@ -176,12 +177,17 @@ pub fn find(path: &str, method: &Method) -> Option<&'static Operation> {
 
 /// Registers all routes with an app.
 pub fn configure(config: &mut web::ServiceConfig) {
-    for operations in by_path() {
+    register(config, &all(), |_, route| route);
+}
+
+pub(crate) fn register(config: &mut web::ServiceConfig, table: &[&'static Operation], wrap: Wrap) {
+    for operations in by_path(table) {
         let mut resource = web::resource(operations.path());
         for route in operations.all() {
             let verb = route.operation.verb;
             let method = guard::fn_guard(move |request| verb.answers(&request.head().method));
-            resource = resource.route((route.operation.route)().guard(method));
+            resource =
+                resource.route(wrap(route.operation, (route.operation.route)()).guard(method));
         }
         let resource = resource.app_data(operations).default_service(web::to(other_method));
         config.service(resource);
@@ -189,9 +195,9 @@ pub fn configure(config: &mut web::ServiceConfig) {
     config.default_service(web::to(other_path));
 }
 
-fn by_path() -> Vec<ResourceOps> {
+fn by_path(table: &[&'static Operation]) -> Vec<ResourceOps> {
     let mut groups: Vec<(&str, Vec<IndexedOp>)> = Vec::new();
-    for (index, operation) in all().into_iter().enumerate() {
+    for (index, operation) in table.iter().copied().enumerate() {
         let route = IndexedOp { index, operation };
         match groups.iter_mut().find(|(path, _)| *path == operation.path) {
             Some((_, group)) => group.push(route),

@@ -8,7 +8,7 @@ use crate::limits::connection::Connections;
 use crate::limits::host::HostRule;
 use crate::limits::{MAX_JOINS, MAX_LISTS, MAX_STREAMS, MAX_UNREAD_BYTES, max_waiting_takes};
 use crate::metrics::{Metrics, Sample};
-use crate::operation::Operation;
+use crate::operation::{Operation, Wrap};
 use crate::profile::Profiler;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -58,8 +58,9 @@ pub struct HttpParts {
 pub(crate) struct Api {
     /// In the order in which paths are matched.
     pub(crate) operations: Vec<&'static Operation>,
-    /// Builds the OpenAPI document from the server's version and whether it has TLS.
-    pub(crate) document: fn(&str, bool) -> OpenApi,
+    /// Builds the OpenAPI document from the operations, the server's version and whether it has TLS.
+    pub(crate) document: fn(&[&'static Operation], &str, bool) -> OpenApi,
+    pub(crate) wrap: Wrap,
 }
 
 /// State shared by all of a node's HTTP workers.

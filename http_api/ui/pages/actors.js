@@ -4,7 +4,7 @@ import { disksOf, recentCrashes, slowStores } from "../findings.js";
 import { capital, count, most, ms, plural, ranked, rate, size, sum, time, words } from "../format.js";
 import { useTopic } from "../live.js";
 import { Action, Bar, Card, Choice, Facts, Field, Heading, Legend, Pending, Problem, Table, html } from "../parts.js";
-import { change, changed, query } from "../route.js";
+import { change, changed, link, query } from "../route.js";
 
 const ACTORS_PER_KIND = 96;
 const TOP = 8;
@@ -98,7 +98,7 @@ function Recording({ node, id }) {
     ${saved && html`<p role="status">To read it, run this on node ${node}: <code>troupe debug replay ${saved.file}</code></p>`}`;
 }
 
-function Detail({ node, id }) {
+function Detail({ node, id, hasFaults }) {
   const topic = useTopic(`actors/${id}?node=${node}`);
   const actor = topic.data;
   if (!actor) return html`<${Card} title="Actor"><${Pending} of=${topic} /><//>`;
@@ -117,6 +117,7 @@ function Detail({ node, id }) {
         ["Restarts", count(actor.restarts)],
       ]} />
       <${Recording} key="${node}/${id}" node=${node} id=${id} />
+      ${hasFaults && html`<div><a class="button" href=${link("faults", { node, actor: actor.name })}>Break it…</a></div>`}
     </div>
     <${Table} rows=${inputs} empty="It has no recorded inputs." columns=${[
       ["Last inputs", (parts) => html`<code>${parts[4]}</code>`],
@@ -146,7 +147,7 @@ function headline(actors, [slow], [crash]) {
   return late ? `Messages wait ${ms(late.recent.wait_us)} ms for ${fullName(late)}` : "No actor keeps others waiting";
 }
 
-export function Actors({ params }) {
+export function Actors({ params, hasFaults }) {
   const first = Number(params.first) || null;
   const topic = useTopic(`nodes${query({ actors: ACTORS_PER_KIND, first_node: first })}`);
   const slow = slowStores(useTopic("problems").data);
@@ -188,6 +189,6 @@ export function Actors({ params }) {
         <//>
         <${Crashes} nodes=${nodes} />
       </div>
-      ${Number.isSafeInteger(id) && id > 0 && Number.isSafeInteger(node) && html`<${Detail} node=${node} id=${id} />`}
+      ${Number.isSafeInteger(id) && id > 0 && Number.isSafeInteger(node) && html`<${Detail} node=${node} id=${id} hasFaults=${hasFaults} />`}
     </div>`;
 }

@@ -2,7 +2,7 @@
 import { deadStores, withDead } from "../findings.js";
 import { capital, count, keyName, most, plural, range, size, spaceName, words } from "../format.js";
 import { useFetch, useTopic } from "../live.js";
-import { Action, Card, Choice, Facts, Field, Heading, Legend, Pending, Problem, Table, html, percent, regionLink } from "../parts.js";
+import { Action, Card, Choice, Facts, Field, Heading, Legend, Pending, Problem, Table, html, isNarrow, percent, regionLink } from "../parts.js";
 import { change, changed, link, query } from "../route.js";
 import { History } from "./keyspace.js";
 import { Operators } from "./placement.js";
@@ -55,7 +55,7 @@ function Ruler({ replicas }) {
     <div class="body"><svg class="wide" height=${38 * replicas.length} role="img" aria-label="Log positions, as in the table of replicas">
       ${replicas.map((it, row) => html`<svg y=${38 * row} height="38" overflow="visible">
         <text class="strong" y="14">Store ${it.store}</text><text y="29">${it.role}</text>
-        <svg x="10%" width="79%" overflow="visible">
+        <svg x=${isNarrow() ? "19%" : "10%"} width=${isNarrow() ? "58%" : "79%"} overflow="visible">
           ${it.error ? html`<text y="21">✕ does not respond</text>` : indexes.map((index, i) => html`<rect class="fill-${fill(it, index)}" x=${percent(i, indexes.length)} y="7" width=${percent(0.8, indexes.length)} height="20" rx="1" />`)}
         </svg>
         ${!it.error && html`<text x="100%" y="21" text-anchor="end">${last - it.applied ? `${count(last - it.applied)} behind` : "up to date"}</text>`}

@@ -2,10 +2,13 @@
 import { useEffect, useMemo, useRef, useState } from "../vendor/hooks.js";
 import { cause, ms, plural, ranked, time } from "../format.js";
 import { useConnection, useFetch, useTopic } from "../live.js";
-import { Card, Curl, Pending, html } from "../parts.js";
+import { Card, Curl, Pending, html, isNarrow } from "../parts.js";
 import { sequence, tookUs } from "../sequence.js";
 
 const [WIDTH, HEIGHT] = [720, 210];
+const [NARROW_WIDTH, NARROW_HEIGHT] = [330, 150];
+/** The room for the client. */
+const MARGIN = 56;
 const STEP_MS = 700;
 const NEXT_REQUEST_MS = 30_000;
 /** Followers finish after the response. */
@@ -16,29 +19,31 @@ const MAX_NODES = 5;
 
 export const FIRST_TRACE = { method: "PUT", path: "/v1/kv/keys/hello", headers: { "Kv-Trace": "1" }, body: "world" };
 
-/** Puts each node in a column, and its actors around an ellipse within it. */
-function layOut(lanes) {
+/** Puts each node in a column, or on a phone in a row, and its actors around an ellipse within it. */
+function layOut(lanes, inRows) {
   const groups = [...Map.groupBy(lanes.filter((lane) => lane.node), (lane) => lane.node)].slice(0, MAX_NODES);
-  const width = (WIDTH - 56) / groups.length;
-  const points = new Map([["client", { x: 20, y: HEIGHT / 2 + 4, label: "client" }]]);
-  const boxes = groups.map(([node, own], column) => {
-    const left = 56 + column * width;
+  const column = (WIDTH - MARGIN) / groups.length;
+  const [width, height] = inRows ? [NARROW_WIDTH, NARROW_HEIGHT] : [column - 8, HEIGHT];
+  const points = new Map([["client", { x: 20, y: inRows ? 20 : HEIGHT / 2 + 4, label: "client" }]]);
+  const boxes = groups.map(([node, own], place) => {
+    const [left, top] = inRows ? [0, MARGIN + place * (height + 8)] : [MARGIN + place * column, 0];
     own.forEach(({ id, label }, i) => {
       const angle = Math.PI + (2 * Math.PI * i) / own.length + (own.length === 2 ? Math.PI / 2 : 0);
-      const [rx, ry] = own.length > 1 ? [width / 2 - 48, HEIGHT / 2 - 46] : [0, 0];
-      points.set(id, { label, x: left + (width - 8) / 2 + rx * Math.cos(angle), y: HEIGHT / 2 + 4 + ry * Math.sin(angle) });
+      const [rx, ry] = own.length > 1 ? [width / 2 - 44, height / 2 - (inRows ? 34 : 46)] : [0, 0];
+      const down = ry * Math.sin(angle);
+      points.set(id, { label, x: left + width / 2 + rx * Math.cos(angle), y: top + height / 2 + 4 + down, isHigh: down < -14 });
     });
-    return { node, left, width: width - 8 };
+    return { node, left, top, width, height };
   });
-  return { boxes, points };
+  return { boxes, points, size: inRows ? [width, MARGIN + groups.length * (height + 8) - 8] : [WIDTH, HEIGHT] };
 }
 
 function Play({ trace, request }) {
-  const { boxes, points, messages } = useMemo(() => {
+  const { boxes, points, size, messages } = useMemo(() => {
     const { lanes, messages } = sequence(trace);
-    const layout = layOut(lanes);
+    const layout = layOut(lanes, isNarrow());
     return { ...layout, messages: messages.filter(({ from, to }) => layout.points.has(from.id) && layout.points.has(to.id)) };
-  }, [trace]);
+  }, [trace, isNarrow()]);
   const steps = messages.filter((message) => message.isCritical);
   const [tick, setTick] = useState(0);
   const isStill = useConnection().isHeld || matchMedia("(prefers-reduced-motion: reduce)").matches;
@@ -54,13 +59,13 @@ function Play({ trace, request }) {
     footer=${html`<code>${request.operation}</code> at ${time(request.at)}.
       ${delay && ` The longest part, ${ms(delay.took_us, 2)} ms, was ${cause(delay)}. `}
       <a href="#/trace/${trace.id}">See all ${plural(messages.length, "message")}</a>`}>
-    <div class="body stage"><svg class="wide" viewBox="0 0 ${WIDTH} ${HEIGHT}" role="img" aria-label="The actors that the request passed">
-      ${boxes.map(({ node, left, width }) => html`<rect class="fill-panel" x=${left} width=${width} height=${HEIGHT} rx="6" /><text x=${left + 10} y="18">node ${node}</text>`)}
+    <div class="body stage"><svg class="wide" viewBox="0 0 ${size.join(" ")}" role="img" aria-label="The actors that the request passed">
+      ${boxes.map(({ node, left, top, width, height }) => html`<rect class="fill-panel" x=${left} y=${top} width=${width} height=${height} rx="6" /><text x=${left + 10} y=${top + 18}>node ${node}</text>`)}
       <path class="stroke faint" d=${messages.map(line).join("")} />
       <path class="stroke" d=${steps.map(line).join("")} />
       ${step && html`<path class="stroke strong" d=${line(step)} />`}
-      ${[...points.values()].map(({ x, y, label }) => html`<circle class="fill-ink" cx=${x} cy=${y} r="5" />
-        <text class="halo" x=${x} y=${y < HEIGHT / 2 - 10 ? y - 11 : y + 20} text-anchor="middle">${label}</text>`)}
+      ${[...points.values()].map(({ x, y, label, isHigh }) => html`<circle class="fill-ink" cx=${x} cy=${y} r="5" />
+        <text class="halo" x=${x} y=${isHigh ? y - 11 : y + 20} text-anchor="middle">${label}</text>`)}
       ${step && html`<circle key=${tick} class="fill-work" r="7" ref=${(dot) => dot?.firstChild.beginElement()}>
         <animateMotion path=${line(step)} dur="${STEP_MS * 0.8}ms" begin="indefinite" fill="freeze" />
       </circle>`}

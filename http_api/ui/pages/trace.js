@@ -52,13 +52,13 @@ function Account({ traces }) {
   const longest = most(traces, tookUs);
   const sums = traces.map(totals);
   const shown = Object.entries(ACTIVITIES).filter(([key]) => sums.some((it) => it[key]));
-  return html`<${Card}><table class="account">
+  return html`<${Card}><table class="account stacks">
     <thead><tr><td class="untitled" /><th scope="col" class="bar">What the response waited for, in ms</th>${shown.map(([, name]) => html`<th scope="col" class="number">${name}</th>`)}<th scope="col" class="number">Total</th></tr></thead>
     <tbody>${traces.map((trace, i) => html`<tr>
       <th scope="row">${i ? html`<a href="#/trace/${trace.id}">The other</a>` : "This request"}</th>
-      <td><${PathBar} trace=${trace} longest=${longest} /></td>
-      ${shown.map(([key]) => html`<td class="number">${ms(sums[i][key] ?? 0, 2)}</td>`)}
-      <td class="number"><b>${ms(tookUs(trace), 2)}</b></td>
+      <td class="bar" data-title="What the response waited for, in ms"><${PathBar} trace=${trace} longest=${longest} /></td>
+      ${shown.map(([key, name]) => html`<td class="number" data-title=${name}>${ms(sums[i][key] ?? 0, 2)}</td>`)}
+      <td class="number" data-title="Total"><b>${ms(tookUs(trace), 2)}</b></td>
     </tr>`)}</tbody>
   </table><//>`;
 }

@@ -4,8 +4,10 @@
 //! |---|---|
 //! | [`cli`] | argument definitions and help texts only |
 //! | [`demo`] | `troupe demo`: a cluster in one process or several |
-//! | [`scenario`] | `troupe scenario`: runs the scripts in `scenarios/` against fresh clusters |
+//! | `faults` | `/v1/faults`: breaking that cluster on demand |
+//! | [`scenario`] | `troupe scenario`: runs scripts against fresh clusters |
 pub mod cli;
 pub mod demo;
+mod faults;
 pub mod scenario;
 mod sys;

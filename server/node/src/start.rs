@@ -1,5 +1,5 @@
 //! `troupe start`: loads and validates the configuration, sets up logging and runs a node.
-use crate::boot::BootConfig;
+use crate::boot::{BootConfig, Seams};
 use crate::cli::StartArgs;
 use crate::{boot, certs, logs};
 use std::io::ErrorKind;
@@ -21,6 +21,11 @@ pub use troupe_terminal::settings::file_and_environment;
 /// # Errors
 /// Fails if the configuration is invalid or logging cannot be set up.
 pub fn run(args: &StartArgs) -> Result<ExitCode, CliError> {
+    run_with(args, Seams::NONE)
+}
+
+/// Like [`run`], for a node of the demo.
+pub fn run_with(args: &StartArgs, seams: Seams) -> Result<ExitCode, CliError> {
     let invalid = || {
         CliError::Usage(
             "--token is not a join token; copy all of it from `troupe join-token`".to_owned(),
@@ -50,7 +55,7 @@ pub fn run(args: &StartArgs) -> Result<ExitCode, CliError> {
     if boot.config.node.insecure {
         tracing::warn!("insecure: anyone who can reach this node can read and write all data");
     }
-    Ok(boot::run(boot))
+    Ok(boot::run_with(boot, seams))
 }
 
 /// Reads the node's own layers: defaults, the fast clock, file, environment, flags.

@@ -27,7 +27,7 @@ fn client_options_may_appear_anywhere() {
 }
 
 #[test]
-fn the_demo_has_three_nodes_in_one_process_unless_told_otherwise() {
+fn the_demo_has_three_nodes_unless_told_otherwise() {
     let Command::Demo(args) = parse("troupe demo").unwrap().command else { panic!("not `demo`") };
     let options: crate::demo::DemoOptions = args.into();
     assert_eq!((options.nodes, options.processes, options.keep), (3, false, None));

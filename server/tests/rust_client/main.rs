@@ -1,6 +1,7 @@
 //! Tests the Rust client against real nodes.
 #![allow(clippy::unwrap_used, reason = "the helpers are part of the tests")]
 mod calls;
+mod harness;
 mod kills;
 mod lost_messages;
 mod proxy;

@@ -1,7 +1,7 @@
 //! Mailboxes with admission control, and ports: typed senders that hide the receiver.
 use super::tray::Tray;
 use super::{ActorBehavior, Cell, Delivery, Message};
-use crate::env::Env;
+use crate::env::{Crash, Env};
 use crate::registry::{ActorEntry, ActorId, ActorState};
 use crate::trace;
 use actix::Addr;
@@ -44,6 +44,13 @@ impl<M: Message> actix::Message for Traced<M> {
     type Result = ();
 }
 
+/// The message of [`Crash`].
+pub(super) struct Poison;
+
+impl actix::Message for Poison {
+    type Result = ();
+}
+
 /// The reason a mailbox rejected a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
@@ -75,6 +82,35 @@ enum Line<A: ActorBehavior> {
     Shards(Port<A::Message>),
 }
 
+impl<A: ActorBehavior> Inner<A> {
+    /// Returns the address in `line`, where a sleeping actor gets one.
+    fn wake<'a>(&self, line: &'a mut Line<A>) -> Result<&'a Addr<Cell<A>>, Refused> {
+        if let Line::Asleep(waker) = line {
+            check_alive(&self.entry, self.generation)?;
+            waker.take().into_iter().for_each(Waker::wake);
+            // The capacity does not matter, because `do_send` ignores it.
+            let (sender, queue) = channel(16);
+            *line = Line::Woken(Addr::new(sender), queue);
+            self.env.registry.set_asleep(&self.entry, false);
+        }
+        let (Line::Open(addr) | Line::Woken(addr, _)) = line else { unreachable!("just woken") };
+        Ok(addr)
+    }
+}
+
+impl<A: ActorBehavior> Crash for Inner<A> {
+    fn crash(&self) -> bool {
+        let mut line = self.line.write();
+        let addr = check_alive(&self.entry, self.generation).and_then(|()| self.wake(&mut line));
+        addr.map(|addr| {
+            // Keeps the actor from falling asleep first.
+            self.entry.depth.fetch_add(1, Ordering::Relaxed);
+            addr.do_send(Poison);
+        })
+        .is_ok()
+    }
+}
+
 /// A reference to a mailbox that does not keep its actor alive.
 pub(crate) struct WeakMailbox<A: ActorBehavior>(Weak<Inner<A>>);
 
@@ -95,13 +131,19 @@ impl<A: ActorBehavior> Clone for Mailbox<A> {
 
 impl<A: ActorBehavior> Mailbox<A> {
     pub(crate) fn new(addr: Addr<Cell<A>>, entry: Arc<ActorEntry>, env: Env) -> Self {
-        Self::with_line(Line::Open(addr), entry, env)
+        Self::with_line(Line::Open(addr), entry, env).introduced()
     }
 
     /// Creates the mailbox of an actor that is not built until its first message arrives.
     pub(crate) fn asleep(entry: Arc<ActorEntry>, env: Env) -> Self {
         env.registry.set_asleep(&entry, true);
-        Self::with_line(Line::Asleep(None), entry, env)
+        Self::with_line(Line::Asleep(None), entry, env).introduced()
+    }
+
+    fn introduced(self) -> Self {
+        let target: Weak<Inner<A>> = Arc::downgrade(&self.0);
+        self.0.env.faults.meet(&self.0.entry, target);
+        self
     }
 
     /// Returns one address for all `shards`, of which there must be at least one. It passes each
@@ -192,28 +234,19 @@ impl<A: ActorBehavior> Mailbox<A> {
         message: A::Message,
         deadline: Moment,
     ) -> Result<(), (Refused, A::Message)> {
-        let Inner { line, entry, generation, env, .. } = &*self.0;
-        match &*line.read() {
+        match &*self.0.line.read() {
             Line::Open(addr) | Line::Woken(addr, _) => return self.send(addr, message, deadline),
             Line::Shards(port) => return port.tell_by(message, deadline),
             Line::Asleep(_) => {}
         }
-        let mut line = line.write();
-        if let Line::Asleep(waker) = &mut *line {
-            if !message.wakes() {
-                return Ok(());
-            }
-            if let Err(refused) = check_alive(entry, *generation) {
-                return Err((refused, message));
-            }
-            waker.take().into_iter().for_each(Waker::wake);
-            // The capacity does not matter, because `do_send` ignores it.
-            let (sender, queue) = channel(16);
-            *line = Line::Woken(Addr::new(sender), queue);
-            env.registry.set_asleep(entry, false);
+        let mut line = self.0.line.write();
+        if matches!(*line, Line::Asleep(_)) && !message.wakes() {
+            return Ok(());
         }
-        let (Line::Open(addr) | Line::Woken(addr, _)) = &*line else { unreachable!("just woken") };
-        self.send(addr, message, deadline)
+        match self.0.wake(&mut line) {
+            Ok(addr) => self.send(addr, message, deadline),
+            Err(refused) => Err((refused, message)),
+        }
     }
 
     fn send(

@@ -1,6 +1,6 @@
 //! The actix actor that wraps each of our actors. It adds tracing, deadlines and recording, flushes
 //! after each batch, and yields so that a hot actor cannot starve its arbiter.
-use super::mailbox::{Header, Traced, WeakMailbox};
+use super::mailbox::{Header, Poison, Traced, WeakMailbox};
 use super::recorder::Recorded;
 use super::tray::{Bell, Tray};
 use super::{ActorBehavior, Mailbox, Message};
@@ -267,6 +267,14 @@ impl<A: ActorBehavior> Handler<Bell<A::Message>> for Cell<A> {
 
     fn handle(&mut self, mut bell: Bell<A::Message>, ctx: &mut Self::Context) {
         self.deliver(bell.answer(), ctx);
+    }
+}
+
+impl<A: ActorBehavior> Handler<Poison> for Cell<A> {
+    type Result = ();
+
+    fn handle(&mut self, _: Poison, _: &mut Self::Context) {
+        panic!("a fault has crashed this actor on purpose");
     }
 }
 

@@ -25,23 +25,42 @@ pub struct DemoArgs {
     /// Keep data in this directory and reuse it next time; by default, data is temporary
     #[arg(long, value_name = "DIR")]
     pub keep: Option<PathBuf>,
-    /// Run each node as a separate process, so that you can kill one; otherwise, all share one process
+    /// Run the nodes as `troupe start` does, without /v1/faults; print their process ids, and log to files
     #[arg(long)]
     pub processes: bool,
+    /// Offer /v1/faults even with --processes
+    #[arg(long)]
+    pub faults: bool,
+    /// Run all nodes in this process, for a debugger; there is then no /v1/faults
+    #[arg(long, conflicts_with_all = ["processes", "faults", "for_test", "control_file"])]
+    pub one_process: bool,
+    /// Take free ports, print the nodes as JSON once they are ready, and stop when the input ends
+    ///
+    /// If the input has a line, it names a directory in which to leave the logs and slow traces.
+    #[arg(long)]
+    pub for_test: bool,
+    /// Run as one of the demo's nodes, with this configuration file
+    #[arg(long, hide = true)]
+    pub as_node: Option<PathBuf>,
     /// Use TLS with a new authority, and require clients to sign in
     #[arg(long)]
     pub tls: bool,
     /// HTTP port of the first node; ports that are in use are skipped
-    #[arg(long, default_value_t = 20180)]
+    #[arg(long, default_value_t = 20180, default_value_if("for_test", "true", "0"))]
     pub http_port: u16,
     /// gRPC port of the first node; ports that are in use are skipped
-    #[arg(long, default_value_t = 20160)]
+    #[arg(long, default_value_t = 20160, default_value_if("for_test", "true", "0"))]
     pub grpc_port: u16,
     /// Write a JSON description of the nodes to this file, for scripts
-    #[arg(long, value_name = "FILE", requires = "processes")]
+    #[arg(long, value_name = "FILE")]
     pub control_file: Option<PathBuf>,
     /// Log level or filter, e.g. debug
-    #[arg(long, value_name = "FILTER", default_value = "warn")]
+    #[arg(
+        long,
+        value_name = "FILTER",
+        default_value = "warn",
+        default_value_if("for_test", "true", "info")
+    )]
     pub log_level: String,
 }
 

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 /// Run test scripts against fresh clusters.
 #[derive(Debug, Args)]
 pub struct ScenarioArgs {
-    /// Directory of scripts [default: `scenarios` in the current directory or a parent]
+    /// Directory of scripts [default: `scenarios` in the current directory or a parent, and the built-in examples]
     #[arg(long, global = true, value_name = "DIR")]
     pub dir: Option<PathBuf>,
     /// The subcommand to run.
@@ -13,19 +13,24 @@ pub struct ScenarioArgs {
     pub command: ScenarioCommand,
 }
 
-/// List or run scenarios.
+/// List, run or create scenarios.
 #[derive(Debug, Subcommand)]
 pub enum ScenarioCommand {
     /// List scripts with their purpose and requirements
     List,
     /// Run scripts, each against a fresh cluster
     Run(ScenarioRunArgs),
+    /// Start a script of your own, from a working example
+    New {
+        /// Name of the script, without .sh
+        name: String,
+    },
 }
 
 /// Run scripts, each against a fresh cluster.
 #[derive(Clone, Debug, Args)]
 pub struct ScenarioRunArgs {
-    /// Script names or paths, or `all`
+    /// Script names or paths, or `all`, which leaves out the examples if you have a directory of scripts
     #[arg(required = true)]
     pub names: Vec<String>,
     /// Run this many scripts at a time, if they are marked `# parallel: yes`

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 use troupe_config::{Config, TikvListener};
 use troupe_terminal::CliError;
+use troupe_types::pd::homes::REGION_LABEL;
 
 /// Polls `/readyz` at each of `urls` until all are ready.
 pub(super) async fn until_ready(urls: &[String], certs: Option<&Path>) -> Result<(), DemoError> {
@@ -29,7 +30,7 @@ pub(super) async fn until_ready(urls: &[String], certs: Option<&Path>) -> Result
 }
 
 /// Waits until the node at `url` is listening. By then it has its id, so the next node can join.
-pub(super) async fn until_listening(url: &str, certs: Option<&Path>) -> Result<(), DemoError> {
+pub(crate) async fn until_listening(url: &str, certs: Option<&Path>) -> Result<(), DemoError> {
     let client = client(certs)?;
     let listening = async {
         while client.get(format!("{url}/livez")).send().await.is_err() {
@@ -41,7 +42,7 @@ pub(super) async fn until_listening(url: &str, certs: Option<&Path>) -> Result<(
         .map_err(|_| DemoError::NotReady { why: format!("{url} is not listening; see its log") })
 }
 
-fn client(certs: Option<&Path>) -> Result<reqwest::Client, DemoError> {
+pub(super) fn client(certs: Option<&Path>) -> Result<reqwest::Client, DemoError> {
     let client = troupe::http::http_client(certs).map_err(|it| CliError::Usage(it.to_string()))?;
     let client = client.timeout(Duration::from_secs(2)).build();
     client.map_err(|error| DemoError::NotReady { why: error.to_string() })
@@ -57,7 +58,12 @@ async fn ready(client: &reqwest::Client, url: &str) -> Result<(), String> {
 }
 
 /// Prints URLs and the first commands to try.
-pub(super) fn print(urls: &[String], config: &Config, folder: Option<&Path>, certs: Option<&Path>) {
+pub(super) fn print(
+    (urls, has_faults): (&[String], bool),
+    config: &Config,
+    folder: Option<&Path>,
+    certs: Option<&Path>,
+) {
     let Some(first) = urls.first() else { return };
     let noun = if urls.len() == 1 { "node" } else { "nodes" };
     println!("\nTroupe is ready: {} {noun}", urls.len());
@@ -80,7 +86,14 @@ pub(super) fn print(urls: &[String], config: &Config, folder: Option<&Path>, cer
             println!("  troupe --url {first} auth token create admin");
         }
     }
-    if !config.node.detours.is_empty() {
+    if has_faults {
+        println!("\nBreak it at {first}/ui/#/faults");
+    }
+    if has_faults && certs.is_none() {
+        let fault = format!(r#"{{"kind":"kill","node":{},"duration":"10s"}}"#, urls.len());
+        println!("  curl {first}/v1/faults -d '{fault}'");
+    }
+    if config.node.labels.contains_key(REGION_LABEL) && !config.node.detours.is_empty() {
         println!("\nThe nodes are in three regions. To see them, and keep some keys in one:");
         println!("  troupe ctl geo");
         println!("  troupe ctl home set eu/ --in eu");

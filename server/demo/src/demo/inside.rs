@@ -38,7 +38,7 @@ pub(super) fn run(plans: Vec<NodePlan>, certs: Option<&std::path::Path>) -> Resu
             }
         }
         banner::until_ready(&urls, certs).await?;
-        banner::print(&urls, &first, None, certs);
+        banner::print((&urls, false), &first, None, certs);
         shutdown_signal().await;
         eprintln!("stopping; press Ctrl-C again to force it");
         Ok(())

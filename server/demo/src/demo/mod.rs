@@ -1,22 +1,29 @@
-//! Starts a small cluster on this machine. All nodes run in this process, or, with `--processes`,
-//! in one process each so that they can be killed individually.
+//! Starts a small cluster on this machine, with a process for each node or with all nodes in this one.
 //!
 //! | file | subject |
 //! |---|---|
 //! | `plan.rs` | ports, directories and configuration of each node |
-//! | `geo.rs` | regions, and the delays between them |
+//! | `geo.rs` | regions, and the distances between them |
+//! | `links.rs` | the connections between nodes, which can be delayed, thinned and cut |
 //! | `inside.rs` | nodes as threads of this process |
-//! | `processes.rs` | nodes as processes, and the file that describes them for scripts |
+//! | `processes.rs`, `member.rs` | nodes as processes: all of them, and each one |
 //! | `banner.rs` | readiness polling and the welcome banner |
-mod banner;
+//! | `for_test.rs` | a cluster that belongs to a test |
+pub(crate) mod banner;
+mod for_test;
 mod geo;
 mod inside;
+pub(crate) mod links;
+pub(crate) mod member;
 mod plan;
 mod processes;
 
+use crate::cli::DemoArgs;
+use links::Links;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
+use troupe_terminal::CliError;
 
 /// Settings for the demo cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,9 +42,9 @@ pub struct DemoOptions {
     /// Whether to run each node in its own process, so that it can be killed.
     pub processes: bool,
     pub tls: bool,
-    /// HTTP port of the first node; ports that are in use are skipped.
+    /// HTTP port of the first node; ports that are in use are skipped. With 0, the system chooses.
     pub http_port: u16,
-    /// gRPC port of the first node; ports that are in use are skipped.
+    /// gRPC port of the first node; ports that are in use are skipped. With 0, the system chooses.
     pub grpc_port: u16,
     /// Where to write a JSON description of the nodes, for scripts.
     pub control_file: Option<PathBuf>,
@@ -59,14 +66,14 @@ pub(crate) enum DemoError {
         source: std::io::Error,
     },
     #[error(transparent)]
-    Settings(#[from] troupe_terminal::CliError),
+    Settings(#[from] CliError),
     #[error("no free port at or above {from}; choose another with --http-port or --grpc-port")]
     NoPort {
         /// The first port tried.
         from: u16,
     },
-    #[error("cannot set up the delays between the regions: {source}")]
-    Delays {
+    #[error("cannot set up the links between the nodes: {source}")]
+    Links {
         #[source]
         source: std::io::Error,
     },
@@ -79,14 +86,41 @@ pub(crate) enum DemoError {
     },
 }
 
-/// Runs the demo until it receives a stop signal.
-pub fn run(options: DemoOptions) -> ExitCode {
-    exit_code(start(&options, false))
+/// What the command line chooses besides the [`DemoOptions`].
+#[derive(Clone, Copy, Default)]
+struct Mode {
+    in_regions: bool,
+    has_faults: bool,
+    is_for_test: bool,
+    logs_to_terminal: bool,
 }
 
-/// Like [`run`], but spreads the nodes over three regions with delays between them.
-pub fn run_in_regions(options: DemoOptions) -> ExitCode {
-    exit_code(start(&options, true))
+/// Runs the demo until it receives a stop signal. It offers no faults.
+pub fn run(options: DemoOptions) -> ExitCode {
+    exit_code(start(&options, Mode::default()))
+}
+
+/// Runs `troupe demo`.
+///
+/// # Errors
+/// Fails if logging cannot be set up.
+pub fn run_command(args: DemoArgs) -> Result<ExitCode, CliError> {
+    if let Some(config) = args.as_node {
+        return crate::faults::node::run(config);
+    }
+    troupe_node::logs::init(&args.log_config()?)?;
+    troupe_node::sys::create_private_files();
+    let mode = Mode {
+        in_regions: args.geo,
+        has_faults: args.faults || !(args.processes || args.one_process),
+        is_for_test: args.for_test,
+        logs_to_terminal: !(args.processes || args.for_test),
+    };
+    let mut options = DemoOptions { processes: !args.one_process, ..args.into() };
+    if mode.is_for_test {
+        options.settings.splice(..0, for_test::SETTINGS.map(str::to_owned));
+    }
+    Ok(exit_code(start(&options, mode)))
 }
 
 fn exit_code(result: Result<(), DemoError>) -> ExitCode {
@@ -99,7 +133,7 @@ fn exit_code(result: Result<(), DemoError>) -> ExitCode {
     }
 }
 
-fn start(options: &DemoOptions, in_regions: bool) -> Result<(), DemoError> {
+fn start(options: &DemoOptions, mode: Mode) -> Result<(), DemoError> {
     let temporary = match &options.keep {
         Some(_) => None,
         None => Some(
@@ -113,13 +147,19 @@ fn start(options: &DemoOptions, in_regions: bool) -> Result<(), DemoError> {
         (None, None) => std::env::temp_dir(),
     };
     let mut plans = plan::make(options, &folder)?;
-    if in_regions {
-        geo::separate(&mut plans)?;
+    if mode.in_regions {
+        geo::label(&mut plans);
     }
+    // Unless it may get a fault, a link without a delay is direct.
+    let delay = |a: &plan::NodePlan, b: &plan::NodePlan| {
+        let delay = if mode.in_regions { geo::round_trip(a, b) / 2 } else { Duration::ZERO };
+        (mode.has_faults || !delay.is_zero()).then_some(delay)
+    };
+    let links = Links::start(&mut plans, delay).map_err(|source| DemoError::Links { source })?;
     let certs = options.tls.then(|| plan::secure(&mut plans, &folder)).transpose()?;
     let certs = certs.as_deref();
     if options.processes {
-        processes::run(options, plans, certs)
+        processes::run((options, mode), plans, links, certs)
     } else {
         inside::run(plans, certs)
     }

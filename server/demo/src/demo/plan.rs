@@ -31,8 +31,8 @@ pub(super) fn make(options: &DemoOptions, folder: &Path) -> Result<Vec<NodePlan>
     for number in 1..=options.nodes {
         let http = bind_from(http_port)?;
         let grpc = bind_from(grpc_port)?;
-        http_port = port(&http).saturating_add(1);
-        grpc_port = port(&grpc).saturating_add(1);
+        let next = |from, bound| if from == 0 { 0 } else { port(bound).saturating_add(1) };
+        (http_port, grpc_port) = (next(http_port, &http), next(grpc_port, &grpc));
         let first = plans.first().map(|plan| plan.config.node.http_address.clone());
         let home = folder.join(format!("node-{number}"));
         std::fs::create_dir_all(&home)

@@ -1,5 +1,6 @@
 //! Finds scenarios by name or path.
 use super::header::Header;
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use troupe_terminal::CliError;
@@ -13,41 +14,47 @@ pub struct Scenario {
     pub header: Header,
 }
 
-/// Resolves `names`, each of which is a scenario name, a path or `all`.
-pub(super) fn named(dir: Option<&Path>, names: &[String]) -> Result<Vec<Scenario>, CliError> {
+/// Resolves `names`, each of which is a scenario name, a path, or `all` for those in the first folder.
+pub(super) fn named(folders: &[&Path], names: &[String]) -> Result<Vec<Scenario>, CliError> {
     let mut found = Vec::new();
     for name in names {
+        let mut paths = folders.iter().map(|folder| folder.join(format!("{name}.sh")));
         if name == "all" {
-            found.extend(all(dir)?);
+            found.extend(all(&folders[..1])?);
         } else if name.contains('/') || name.ends_with(".sh") {
             found.push(read(Path::new(name))?);
-        } else {
-            let path = folder(dir)?.join(format!("{name}.sh"));
-            if !path.is_file() {
-                let known: Vec<_> = all(dir)?.into_iter().map(|scenario| scenario.name).collect();
-                let known = known.join(", ");
-                return Err(CliError::NotFound(format!(
-                    "unknown scenario `{name}`; available: {known}"
-                )));
-            }
+        } else if let Some(path) = paths.find(|path| path.is_file()) {
             found.push(read(&path)?);
+        } else {
+            let known = Vec::from_iter(paths_by_name(folders)?.into_keys()).join(", ");
+            return Err(CliError::NotFound(format!(
+                "unknown scenario `{name}`; available: {known}"
+            )));
         }
     }
     Ok(found)
 }
 
-/// Returns every scenario in the directory, sorted by name.
-pub(super) fn all(dir: Option<&Path>) -> Result<Vec<Scenario>, CliError> {
-    let folder = folder(dir)?;
-    let what = || format!("cannot read {}", folder.display());
-    let entries = fs::read_dir(&folder).map_err(|source| CliError::io(what(), source))?;
-    let mut paths: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
-    paths.retain(|path| {
-        path.extension().is_some_and(|end| end == "sh")
-            && path.file_name() != Some("lib.sh".as_ref())
-    });
-    paths.sort_unstable_by(|a, b| a.file_stem().cmp(&b.file_stem()));
-    paths.iter().map(|path| read(path)).collect()
+/// Returns every scenario in `folders`, sorted by name.
+pub(super) fn all(folders: &[&Path]) -> Result<Vec<Scenario>, CliError> {
+    paths_by_name(folders)?.values().map(|path| read(path)).collect()
+}
+
+/// Of two scripts with one name, that in the earlier folder counts.
+fn paths_by_name(folders: &[&Path]) -> Result<BTreeMap<String, PathBuf>, CliError> {
+    let mut found = BTreeMap::new();
+    for folder in folders {
+        let what = || format!("cannot read {}", folder.display());
+        let entries = fs::read_dir(folder).map_err(|source| CliError::io(what(), source))?;
+        for entry in entries.flatten() {
+            let file = entry.file_name();
+            if let Some(name) = file.to_string_lossy().strip_suffix(".sh").filter(|it| *it != "lib")
+            {
+                found.entry(name.to_owned()).or_insert_with(|| entry.path());
+            }
+        }
+    }
+    Ok(found)
 }
 
 fn read(path: &Path) -> Result<Scenario, CliError> {
@@ -63,14 +70,11 @@ fn read(path: &Path) -> Result<Scenario, CliError> {
 }
 
 /// Returns `dir` if given, or the nearest `scenarios` in the current directory or its ancestors.
-fn folder(dir: Option<&Path>) -> Result<PathBuf, CliError> {
+pub(super) fn folder(dir: Option<&Path>) -> Result<Option<PathBuf>, CliError> {
     if let Some(dir) = dir {
-        return Ok(dir.to_owned());
+        return Ok(Some(dir.to_owned()));
     }
     let here = std::env::current_dir()
         .map_err(|source| CliError::io("cannot get the current directory", source))?;
-    let found = here.ancestors().map(|path| path.join("scenarios")).find(|path| path.is_dir());
-    found.ok_or_else(|| {
-        CliError::NotFound("no `scenarios` directory here or in a parent: use --dir".to_owned())
-    })
+    Ok(here.ancestors().map(|path| path.join("scenarios")).find(|path| path.is_dir()))
 }

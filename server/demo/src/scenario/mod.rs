@@ -1,5 +1,5 @@
-//! `troupe scenario`: runs the scripts in `scenarios/`, each against a fresh cluster of real
-//! processes, under a time limit.
+//! `troupe scenario`: runs the scripts in `scenarios/` and the examples that are built in, each against
+//! a fresh cluster of real processes, under a time limit.
 //!
 //! A script starts with its purpose and requirements (`# title: `, `# nodes: `, `# regions: `,
 //! `# timeout: `). With `# parallel: yes`, `--jobs` may run it beside other such scripts. It receives
@@ -12,10 +12,12 @@
 //! | `TROUPE_CONTROL` | JSON file that describes the nodes: id, pid, addresses, data, command |
 //! | `TROUPE_CERTS` | the administrator's certificates, with `# options: --tls` |
 //! | `TROUPE_BIN` | path to this program |
+//! | `TROUPE_LIB` | the helpers of `scenarios/lib.sh`, to be sourced |
 //! | `TROUPE_SCRATCH` | a scratch directory, deleted afterwards |
 //!
 //! A script passes if it exits with 0 in time. Any processes it started are then killed.
 mod cluster;
+mod examples;
 mod find;
 mod header;
 mod script;
@@ -44,16 +46,23 @@ use troupe_terminal::output::{Cell, column, print_list, write_line};
 /// # Errors
 /// Fails if a scenario does not exist or a signal arrives.
 pub fn run(args: &ScenarioArgs) -> Result<ExitCode, CliError> {
-    match &args.command {
-        ScenarioCommand::List => list(&find::all(args.dir.as_deref())?),
-        ScenarioCommand::Run(run) => {
-            let scenarios = find::named(args.dir.as_deref(), &run.names)?;
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-            let runtime = runtime.map_err(|source| CliError::io("cannot start", source))?;
-            runtime.block_on(run_all(&scenarios, run))
-        }
+    let own = find::folder(args.dir.as_deref())?;
+    if let ScenarioCommand::New { name } = &args.command {
+        return examples::copy_template(own.as_deref().unwrap_or("scenarios".as_ref()), name);
     }
+    let examples = examples::unpack()?;
+    // `--dir` leaves the examples out.
+    let built_in = args.dir.is_none().then_some(examples.path());
+    let folders = Vec::from_iter(own.as_deref().into_iter().chain(built_in));
+    let ScenarioCommand::Run(run) = &args.command else { return list(&find::all(&folders)?) };
+    let scenarios = find::named(&folders, &run.names)?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.map_err(|source| CliError::io("cannot start", source))?;
+    runtime.block_on(run_all(&scenarios, (run, &examples.path().join("lib.sh"))))
 }
+
+/// The command's arguments, and the path of `lib.sh`.
+type Setup<'a> = (&'a ScenarioRunArgs, &'a Path);
 
 fn list(scenarios: &[Scenario]) -> Result<ExitCode, CliError> {
     let items: Vec<_> = scenarios
@@ -79,12 +88,13 @@ fn list(scenarios: &[Scenario]) -> Result<ExitCode, CliError> {
     Ok(ExitCode::SUCCESS)
 }
 
-async fn run_all(scenarios: &[Scenario], args: &ScenarioRunArgs) -> Result<ExitCode, CliError> {
+async fn run_all(scenarios: &[Scenario], setup: Setup<'_>) -> Result<ExitCode, CliError> {
+    let (args, _) = setup;
     let (parallel, serial): (Vec<_>, Vec<_>) =
         scenarios.iter().partition(|it| it.header.is_parallel && args.jobs > 1);
     let run = async {
-        let first = run_queue(parallel, args.jobs, args).await?;
-        Ok::<_, CliError>(first + run_queue(serial, 1, args).await?)
+        let first = run_queue(parallel, args.jobs, setup).await?;
+        Ok::<_, CliError>(first + run_queue(serial, 1, setup).await?)
     };
     let failed = tokio::select! {
         failed = run => failed?,
@@ -98,7 +108,7 @@ async fn run_all(scenarios: &[Scenario], args: &ScenarioRunArgs) -> Result<ExitC
 async fn run_queue(
     scenarios: Vec<&Scenario>,
     jobs: u16,
-    args: &ScenarioRunArgs,
+    setup: Setup<'_>,
 ) -> Result<usize, CliError> {
     let queue = RefCell::new(scenarios.into_iter());
     let next = || queue.borrow_mut().next();
@@ -108,7 +118,7 @@ async fn run_queue(
             let prefix =
                 if jobs > 1 { format!("     {}: ", scenario.name) } else { "     ".to_owned() };
             let (started, name) = (now(), &scenario.name);
-            let outcome = run_one(scenario, slot, &prefix, args).await;
+            let outcome = run_one(scenario, slot, &prefix, setup).await;
             let took = format!("{:.1} s", started.elapsed().as_secs_f64());
             failed += usize::from(outcome.is_err());
             match outcome {
@@ -138,7 +148,7 @@ async fn run_one(
     scenario: &Scenario,
     slot: u16,
     prefix: &str,
-    args: &ScenarioRunArgs,
+    (args, lib): Setup<'_>,
 ) -> Result<(), CliError> {
     let header = &scenario.header;
     write_line(&format!(
@@ -160,7 +170,7 @@ async fn run_one(
     let mut cluster =
         Cluster::start(program, (header.nodes, header.regions), &options, folder.path())?;
     let outcome = match cluster.ready().await {
-        Ok(()) => script::run(scenario, &cluster, folder.path(), prefix).await,
+        Ok(()) => script::run(scenario, &cluster, (folder.path(), lib), prefix).await,
         Err(error) => Err(error),
     };
     if outcome.is_err() || args.keep {

@@ -27,14 +27,14 @@ impl Drop for Group {
 pub(super) async fn run(
     scenario: &Scenario,
     cluster: &Cluster,
-    folder: &Path,
+    (folder, lib): (&Path, &Path),
     prefix: &str,
 ) -> Result<(), CliError> {
     let failed = |source| CliError::io("cannot run the script", source);
     let scratch = folder.join("scratch");
     fs::create_dir_all(&scratch).map_err(failed)?;
     let mut log = File::create(folder.join("script.log")).map_err(failed)?;
-    let mut script = spawn(scenario, cluster, &scratch).map_err(failed)?;
+    let mut script = spawn(scenario, cluster, &scratch, lib).map_err(failed)?;
     let group = Group(script.id().unwrap_or_default());
     let output = script.stdout.take().expect("invariant: stdout is piped");
 
@@ -66,7 +66,12 @@ pub(super) async fn run(
     }
 }
 
-fn spawn(scenario: &Scenario, cluster: &Cluster, scratch: &Path) -> std::io::Result<Child> {
+fn spawn(
+    scenario: &Scenario,
+    cluster: &Cluster,
+    scratch: &Path,
+    lib: &Path,
+) -> std::io::Result<Child> {
     let urls = cluster.urls();
     Command::new("bash")
         // Merge stderr into stdout to keep steps and messages in order.
@@ -81,6 +86,7 @@ fn spawn(scenario: &Scenario, cluster: &Cluster, scratch: &Path) -> std::io::Res
         .env("TROUPE_URLS", urls.join(" "))
         .env("TROUPE_CONTROL", &cluster.control)
         .env("TROUPE_BIN", &cluster.program)
+        .env("TROUPE_LIB", lib)
         .env("TROUPE_SCRATCH", scratch)
         .current_dir(scratch)
         .stdin(Stdio::null())

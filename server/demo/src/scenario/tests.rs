@@ -37,10 +37,10 @@ fn an_invalid_header_is_rejected_with_a_reason() {
 fn the_scenarios_of_the_repository_are_found() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../scenarios");
     let names: Vec<String> =
-        all(Some(&folder)).unwrap().into_iter().map(|scenario| scenario.name).collect();
+        all(&[&folder]).unwrap().into_iter().map(|scenario| scenario.name).collect();
     assert!(names.is_sorted() && names.contains(&"leader-kill".to_owned()), "{names:?}");
     assert!(!names.contains(&"lib".to_owned()), "lib.sh is not a scenario");
-    let one = named(Some(&folder), &["hello".to_owned()]).unwrap();
+    let one = named(&[&folder], &["hello".to_owned()]).unwrap();
     assert!(one[0].path.is_absolute());
 }
 
@@ -49,9 +49,23 @@ fn an_unknown_scenario_names_the_known_ones() {
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(folder.path().join("lib.sh"), "").unwrap();
     std::fs::write(folder.path().join("one.sh"), SCRIPT).unwrap();
-    let error = named(Some(folder.path()), &["two".to_owned()]).unwrap_err();
+    let error = named(&[folder.path()], &["two".to_owned()]).unwrap_err();
     assert_eq!(error.to_string(), "unknown scenario `two`; available: one");
     assert_eq!(error.exit(), Exit::NotFound);
+}
+
+#[test]
+fn the_examples_come_with_every_file_that_they_name() {
+    let folder = super::examples::unpack().unwrap();
+    let examples = all(&[folder.path()]).unwrap();
+    assert!(examples.len() > 10);
+    for example in examples {
+        let text = std::fs::read_to_string(&example.path).unwrap();
+        for rest in text.split(r#"$(dirname "$0")/"#).skip(1) {
+            let file = rest.split(['"', ' ']).next().unwrap();
+            assert!(folder.path().join(file).is_file(), "{} needs {file}", example.name);
+        }
+    }
 }
 
 /// Regression: a scenario that meant to kill the PD leader could kill node 1 instead, and pass.

@@ -16,6 +16,7 @@
 //! | `settings.rs`, `tikv_ports.rs` | the cluster's settings, and the ports that they open |
 //! | `archive.rs`, `otlp.rs`, `audit.rs` | where recordings, traces and audit events go |
 //! | `options.rs`, `sizing.rs` | each component's options; the node's threads and budgets |
+//! | `seams.rs` | where the demo injects faults |
 //! | `limits.rs` | refusing to start with too few files or threads |
 //! | `memory/` | keeping the process within `node.memory` |
 //! | `usage.rs` | how busy the threads are, for splits by load |
@@ -35,6 +36,7 @@ mod options;
 mod otlp;
 mod outage;
 mod raw_history;
+mod seams;
 mod seeds;
 mod server;
 mod settings;
@@ -44,6 +46,7 @@ mod tikv_ports;
 mod usage;
 
 pub use options::node as node_options;
+pub use seams::Seams;
 pub use server::{Listeners, Server};
 pub use settings::BootConfig;
 pub(crate) use settings::certificates;
@@ -171,6 +174,10 @@ pub enum BootError {
 
 /// Runs a node until it receives a stop signal. Logging must be set up.
 pub fn run(boot: BootConfig) -> ExitCode {
+    run_with(boot, Seams::NONE)
+}
+
+pub(crate) fn run_with(boot: BootConfig, seams: Seams) -> ExitCode {
     failure::install_panic_hook(|_| {});
     open_files::raise_limit(1);
     if let Err(error) = limits::check(&boot.config) {
@@ -184,11 +191,11 @@ pub fn run(boot: BootConfig) -> ExitCode {
         let boot = boot.unlock()?.wait_for_cluster(&listeners.http).await?;
         let boot = boot.enrol_if_needed().await?.fetch_if_missing().await?;
         let config = boot.config.clone();
-        let env = environment_with(&config, boot.keys.first().cloned());
+        let env = environment_with(&config, boot.keys.first().cloned(), seams);
         let url = boot.url(config.node.reachable_http());
         let marks = config.node.data.first().cloned();
         strays::check_not_expected(&env, &boot, &listeners.grpc).await?;
-        let server = Server::start(env.clone(), boot, listeners).await?;
+        let server = Server::start_with(env.clone(), boot, listeners, seams).await?;
         let warden = memory::start(server.node(), &config);
         tracing::info!(%url, "listening");
         let forget = clear_marks_when_healthy(marks, env);
@@ -259,11 +266,11 @@ async fn clear_marks_when_healthy(folder: Option<PathBuf>, env: Env) {
 /// It has no keys, so on a node with encryption it saves no recordings.
 #[must_use]
 pub fn environment(config: &Config) -> Env {
-    environment_with(config, (!config.encryption.is_on()).then(Encryption::default))
+    environment_with(config, (!config.encryption.is_on()).then(Encryption::default), Seams::NONE)
 }
 
 /// `keys` are those of the first data directory.
-fn environment_with(config: &Config, keys: Option<Encryption>) -> Env {
+fn environment_with(config: &Config, keys: Option<Encryption>, seams: Seams) -> Env {
     let spawner = ThreadSpawner::new(sizing::threads(config).actors);
     let spawner = Arc::new(spawner.with_cores(sizing::cores(config)));
     let place = config.node.data.first().zip(keys);
@@ -271,8 +278,8 @@ fn environment_with(config: &Config, keys: Option<Encryption>) -> Env {
     let mut observer = Observer::new(crate::logs::recent(), archive);
     observer.audit =
         config.node.data.first().map(|data| Arc::new(audit::FileAuditLog::new(data)) as _);
-    let env = real_env(options::cells(config), config.actors.trace_spans).with_cluster_clock();
-    env.with(|it| (it.spawner, it.observer) = (spawner, Arc::new(observer)))
+    let env = real_env(options::cells(config), config.actors.trace_spans).with(seams.env);
+    env.with_cluster_clock().with(|it| (it.spawner, it.observer) = (spawner, Arc::new(observer)))
 }
 
 /// Binds the HTTP and gRPC addresses in `config`.

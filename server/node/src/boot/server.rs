@@ -5,6 +5,7 @@ use super::encryption::Keeper;
 use super::identity::{self, Membership};
 use super::late::LateStores;
 use super::raw_history;
+use super::seams::Seams;
 use super::strays::Guarded;
 use super::tikv_ports::TikvPorts;
 use super::{BootConfig, BootError, health, options, otlp, outage, seeds, settings, sizing, usage};
@@ -73,6 +74,15 @@ impl Server {
         boot: BootConfig,
         listeners: Listeners,
     ) -> Result<Self, BootError> {
+        Self::start_with(env, boot, listeners, Seams::NONE).await
+    }
+
+    pub(super) async fn start_with(
+        env: Env,
+        boot: BootConfig,
+        listeners: Listeners,
+        seams: Seams,
+    ) -> Result<Self, BootError> {
         let boot = boot.unlock()?;
         let BootConfig { config, layers, tls, authority, .. } = boot.clone();
         let (threads, budgets) =
@@ -111,6 +121,7 @@ impl Server {
             let remember = identity::remember_directory(env.clone(), folder, directory);
             env.spawner.spawn_local(Box::pin(remember));
         }
+        (seams.parts)(&mut parts);
         let node = Node::start(&parts)?;
         for store in node.stores.iter() {
             store.governor.lock().tolerate(config.limits.bulk_latency);
@@ -161,7 +172,7 @@ impl Server {
             exporter: otlp::exporter(),
             profiler: crate::profile::take,
         };
-        let http = troupe_http_api::start(listeners.http, http).map_err(BootError::Network)?;
+        let http = (seams.serve)(&node, listeners.http, http).map_err(BootError::Network)?;
         Ok(Self {
             id: membership.node,
             guarded: guarded.patrol(&node),

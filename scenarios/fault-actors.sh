@@ -1,0 +1,37 @@
+#!/usr/bin/env bash
+# title: Crashed actors are restarted by their supervisors, and an essential one takes its node with it
+# nodes: 3
+# regions: 1
+# options: --faults --fixed-regions
+# timeout: 3m
+# parallel: yes
+source "$(dirname "$0")/lib.sh"
+
+takes_writes() { put /v1/kv/keys/a 1 && expect_status 200; }
+# ACTOR COUNT: checks that the actor on node 1 has been restarted at least this often.
+has_restarted() { get /v1/actors/restarts && expect "[.items[] | select(.name == \"$1\")] | length >= $2"; }
+
+step "crash a replica that sleeps"
+get '/v1/regions?key=a'
+replica=store-1/region-$(jq '.items[0].id' <<<"$BODY")
+is_asleep() { get /v1/actors && expect "any(.items[]; .name == \"$replica\" and .state == \"asleep\")"; }
+wait_until 60 "the replica sleeps" is_asleep
+fault "{\"kind\": \"crash_actor\", \"node\": 1, \"actor\": \"$replica\"}"
+wait_until 30 "the replica runs again" has_happened "^$replica on node 1 runs again"
+wait_until 30 "the Region takes writes" takes_writes
+
+step "with a duration, an actor crashes again and again"
+fault '{"kind": "crash_actor", "node": 1, "actor": "gc", "duration": "1m"}'
+wait_until 30 "it has crashed twice" has_restarted gc 2
+undo_faults
+
+step "a Store cannot do without its log writer, so the node aborts and starts again"
+before=$(node_pid 2)
+fault '{"kind": "crash_actor", "node": 2, "actor": "store-2/log-writer"}'
+wait_until 30 "node 2 starts again" has_happened '^Node 2 starts again'
+wait_ready 60 2
+[ "$(node_pid 2)" != "$before" ] || fail "the control file has the old process"
+
+step "an actor that does not exist is refused"
+post /v1/faults '{"kind": "crash_actor", "node": 1, "actor": "nobody"}'
+expect_status 404

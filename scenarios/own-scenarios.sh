@@ -1,0 +1,21 @@
+#!/usr/bin/env bash
+# title: Outside the checkout, the program lists and runs its examples, and starts a scenario of the user's own
+# nodes: 1
+# regions: 1
+# timeout: 5m
+source "$(dirname "$0")/lib.sh"
+names() { "$TROUPE_BIN" scenario list | awk 'NR > 1 { printf " %s ", $1 }'; }
+
+step "list and run an example"
+[[ $(names) == *" hello "*" leader-kill "* ]] || fail "the examples are missing: $(names)"
+"$TROUPE_BIN" scenario run hello >hello.log || fail "$(<hello.log)"
+
+step "start a scenario, which passes as it is"
+"$TROUPE_BIN" scenario new mine
+[[ $(names) == *" hello "*" mine "* ]] || fail "expected both kinds: $(names)"
+"$TROUPE_BIN" scenario run all >all.log || fail "$(<all.log)"
+grep -q '^1 passed' all.log || fail "the examples have run too"
+
+step "it overwrites nothing"
+fails_with "exists" scenario new mine
+fails_with "cannot name a scenario" scenario new ../mine
