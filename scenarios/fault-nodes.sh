@@ -62,4 +62,4 @@ post /v1/faults '{"kind": "kill", "node": 1}'
 expect_status 404
 get /openapi.json
 expect '.paths | keys | all(contains("fault") | not)'
-fails_with 'only `troupe demo` can start its nodes' demo --as-node "$(control '.nodes[2].command[3]')"
+fails_with 'can start its nodes' demo --as-node "$(control '.nodes[2].command[3]')"

@@ -110,7 +110,7 @@ function App() {
       <nav aria-label="Pages">
         ${pages.map(([page, name]) => html`<a href="#/${page}" aria-current=${page === section ? "page" : null}>${name}</a>`)}
       </nav>
-      <${Field} label=${innerWidth < 1440 ? "Search" : "Key, Region, actor, trace"} onEnter=${(text) => text && (location.hash = search(text))} />
+      <${Field} label=${innerWidth < 1500 ? "Search" : "Key, Region, actor, trace"} onEnter=${(text) => text && (location.hash = search(text))} />
       <button title="Hold the page still (Space)" aria-pressed=${String(isHeld)} onClick=${toggleHold}>${isHeld ? "Held" : lostSince ? "✕ Lost" : stale ? "▲ Stale" : "● Live"}</button>
       <button aria-label="Switch between light and dark" onClick=${toggleTheme}>◐</button>
       ${token && whoami.data && html`<button title="Sign out ${whoami.data.user}" aria-label="Sign out" onClick=${() => switchTo("")}>⏻</button>`}

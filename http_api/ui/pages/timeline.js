@@ -29,7 +29,7 @@ const Lane = ({ name, note, height, children }) => html`<div>${name}${note && ht
 
 /** @param {{timeline: {now_ms: number, step_ms: number, events: Event[], points: Point[]}, children?: unknown}} props */
 export function Timeline({ timeline, children }) {
-  const [span, setSpan] = useState("60000");
+  const [span, setSpan] = useState("30000");
   const start = timeline.now_ms - Number(span);
   /** @param {number} at */
   const x = (at) => `${Math.min(100, (100 * (at - start)) / Number(span))}%`;

@@ -1,8 +1,8 @@
 //! The cluster that users start in their own tests.
 use super::number;
-use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
+use tempfile::TempDir;
 use troupe::testing::{Cluster, Fault};
 use troupe::{Client, Error, Step, Txn};
 
@@ -12,8 +12,6 @@ async fn pay(db: &Client) -> troupe::Result<()> {
     Ok(())
 }
 
-#[tokio::test]
-#[ignore = "another test runs it, and expects it to fail"]
 async fn bob_is_paid_once() -> troupe::Result<()> {
     let cluster = Cluster::start().await?;
     let db = cluster.builder().timeout(Duration::from_secs(1)).build()?;
@@ -23,8 +21,6 @@ async fn bob_is_paid_once() -> troupe::Result<()> {
     Ok(())
 }
 
-#[tokio::test]
-#[ignore = "another test runs it"]
 async fn with_a_key_bob_is_paid_once() -> troupe::Result<()> {
     let cluster = Cluster::start().await?;
     let db = cluster.builder().timeout(Duration::from_secs(1)).build()?;
@@ -34,8 +30,6 @@ async fn with_a_key_bob_is_paid_once() -> troupe::Result<()> {
     Ok(())
 }
 
-#[tokio::test]
-#[ignore = "another test runs it"]
 async fn every_fault_is_accepted_and_healed() -> troupe::Result<()> {
     let (cluster, delay) = (Cluster::start().await?, Duration::from_millis(5));
     let db = cluster.client()?;
@@ -64,22 +58,31 @@ async fn every_fault_is_accepted_and_healed() -> troupe::Result<()> {
     db.put("a", "2").await.map(drop)
 }
 
-/// Runs one of the tests above as a user would, with `TROUPE_BIN`. Returns whether it has passed.
-fn passes(test: &str, temporary: &Path) -> bool {
+/// Runs `test` as a user would, with `TROUPE_BIN` set. That takes another process, which runs the calling
+/// test again and gets `None`. This one gets what it has printed, and its temporary directory.
+async fn as_user(test: impl Future<Output = troupe::Result<()>>) -> Option<(String, TempDir)> {
+    if std::env::var_os("IS_USERS_TEST").is_some() {
+        test.await.unwrap();
+        return None;
+    }
+    let temporary = tempfile::tempdir().unwrap();
     let mut command = Command::new(std::env::current_exe().unwrap());
-    command.args(["--ignored", "--exact", &format!("harness::{test}")]);
-    command.env("TROUPE_BIN", env!("CARGO_BIN_EXE_troupe")).env("TMPDIR", temporary);
+    command.args(["--exact", std::thread::current().name().unwrap()]).env("IS_USERS_TEST", "1");
+    command.env("TROUPE_BIN", env!("CARGO_BIN_EXE_troupe")).env("TMPDIR", temporary.path());
     let output = command.env_remove("TROUPE_TEST_LOGS").output().unwrap();
-    let printed = String::from_utf8_lossy(&output.stdout);
-    eprintln!("{printed}");
-    assert!(printed.contains("1 passed") || printed.contains(r#"right: "10""#));
-    output.status.success()
+    Some((String::from_utf8_lossy(&output.stdout).into_owned(), temporary))
 }
 
-#[test]
-fn a_repeated_transfer_fails_its_test_which_leaves_the_logs_and_nothing_else() {
-    let temporary = tempfile::tempdir().unwrap();
-    assert!(!passes("bob_is_paid_once", temporary.path()));
+async fn passes_and_leaves_nothing(test: impl Future<Output = troupe::Result<()>>) {
+    let Some((printed, temporary)) = as_user(test).await else { return };
+    assert!(printed.contains("1 passed"), "{printed}");
+    assert_eq!(temporary.path().read_dir().unwrap().count(), 0);
+}
+
+#[tokio::test]
+async fn a_repeated_transfer_fails_its_test_which_leaves_the_logs_and_nothing_else() {
+    let Some((printed, temporary)) = as_user(bob_is_paid_once()).await else { return };
+    assert!(printed.contains(r#"right: "10""#), "{printed}");
     let left = Vec::from_iter(temporary.path().read_dir().unwrap().map(|it| it.unwrap().path()));
     let [logs] = &left[..] else { panic!("{left:?}") };
     let read = |name: &str| std::fs::read_to_string(logs.join(name)).unwrap();
@@ -88,21 +91,22 @@ fn a_repeated_transfer_fails_its_test_which_leaves_the_logs_and_nothing_else() {
     assert!(read("node-3.log").contains("listening"));
 }
 
+#[tokio::test]
+async fn a_transfer_with_a_key_passes_its_test() {
+    passes_and_leaves_nothing(with_a_key_bob_is_paid_once()).await;
+}
+
+#[tokio::test]
+async fn a_cluster_takes_every_fault() {
+    passes_and_leaves_nothing(every_fault_is_accepted_and_healed()).await;
+}
+
 #[test]
 fn the_manual_shows_this_test() {
     let manual = include_str!("../../../docs/using/faults.md");
     let block = manual.split("```rust\n").nth(1).unwrap().split("```").next().unwrap();
-    for item in block.split("\n\n") {
+    for item in block.split("\n\n").skip(1) {
         let item = item.trim_start_matches("#[tokio::test]\n");
         assert!(include_str!("harness.rs").contains(item), "this is in no test:\n{item}");
-    }
-}
-
-#[test]
-fn a_test_that_passes_leaves_nothing() {
-    for test in ["with_a_key_bob_is_paid_once", "every_fault_is_accepted_and_healed"] {
-        let temporary = tempfile::tempdir().unwrap();
-        assert!(passes(test, temporary.path()));
-        assert_eq!(temporary.path().read_dir().unwrap().count(), 0);
     }
 }

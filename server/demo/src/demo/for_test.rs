@@ -10,11 +10,14 @@ use std::path::Path;
 use tokio::sync::oneshot;
 
 /// They come before the user's own settings.
-pub(super) const SETTINGS: [&str; 2] = [
+pub(super) const SETTINGS: [&str; 4] = [
     // Their ports follow from the gRPC port, so they might be another test's.
     "cluster.tikv-listeners=",
     // Gives every slow request a trace.
     "actors.trace-sample=1",
+    // The first election is most of the time that a cluster takes to start.
+    "raft.election-ticks=6",
+    "raft.lease=400ms",
 ];
 const MAX_TRACES: usize = 20;
 

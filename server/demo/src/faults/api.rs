@@ -1,5 +1,7 @@
 //! The bodies of `/v1/faults`, and the messages between a node and the demo.
-use serde::{Deserialize, Serialize};
+use serde::de::Error as _;
+use serde::de::value::{self, StrDeserializer};
+use serde::{Deserialize, Deserializer, Serialize};
 use std::time::Duration;
 use troupe_http_api::json::formats;
 use utoipa::ToSchema;
@@ -20,10 +22,18 @@ pub(crate) enum FaultKind {
     LoseReply,
 }
 
+/// The gateway's parser of JSON knows no enums.
+fn kind_by_name<'de, D: Deserializer<'de>>(from: D) -> Result<FaultKind, D::Error> {
+    let name = String::deserialize(from)?;
+    let kind = FaultKind::deserialize(StrDeserializer::<value::Error>::new(&name));
+    kind.map_err(D::Error::custom)
+}
+
 /// A fault. Each kind takes only the fields that name it.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct FaultBody {
+    #[serde(deserialize_with = "kind_by_name")]
     pub kind: FaultKind,
     /// The node to break. Without it, `slow_disk`, `fill_disk` and `lose_reply` apply to all nodes.
     #[serde(skip_serializing_if = "Option::is_none")]

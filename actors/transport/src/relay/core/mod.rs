@@ -13,7 +13,7 @@ mod peer;
 mod way;
 
 use overload::Overload;
-use peer::Peer;
+use peer::{Peer, Trouble};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use troupe_runtime::env::spread;
@@ -33,7 +33,7 @@ const BUDGET: usize = 16;
 /// One round trip would miss most losses, so a probe of a link in doubt makes several. These are the
 /// most for one probe, and for all of a tick.
 const TRIPS: (usize, usize) = (24, 96);
-/// The most trials at a time for each kind of [`peer::Trouble`]. A slow link is often a sign of load, and dead
+/// The most trials at a time for each kind of [`Trouble`]. A slow link is often a sign of load, and dead
 /// nodes can take turns.
 const TRIALS: [usize; 3] = [BUDGET, 2, 1];
 const TRIALS_IN_OVERLOAD: [usize; 3] = [1, 0, 1];
@@ -181,11 +181,13 @@ impl PathCore {
     }
 
     fn begin_trials(&mut self, now: Moment, nearest: Option<Duration>, is_overloaded: bool) {
-        let most = if is_overloaded { TRIALS_IN_OVERLOAD } else { TRIALS };
+        let mut most = if is_overloaded { TRIALS_IN_OVERLOAD } else { TRIALS };
+        // Each cut that a relay has bridged shows that the losses are real, and that a search is worth its cost.
+        most[Trouble::Cut as usize] += self.peers.values().filter(|it| it.is_bridged()).count();
         let (mut running, mut has_review) = ([0; 3], false);
         let wanted = self.peers.values_mut().filter(|it| it.is_on_trial() || it.wants_trial(now));
         let mut wanted = Vec::from_iter(wanted);
-        wanted.sort_by_key(|peer| (!peer.is_on_trial(), peer.vain_trials));
+        wanted.sort_by_key(|peer| (!peer.is_on_trial(), peer.place_in_line()));
         for peer in wanted {
             let kind = peer.trouble() as usize;
             let fits = running[kind] < most[kind] && running.iter().sum::<usize>() < BUDGET;

@@ -7,6 +7,8 @@ use troupe_types::Moment;
 const QUEUED: Duration = Duration::from_millis(5);
 /// Fewer links do not show what is typical.
 const MIN_LINKS: usize = 3;
+/// Trials of this many links are no burden, so one prompt link among them rules overload out.
+const FEW_LINKS: usize = 8;
 /// Trials that begin in a short lull would end it.
 const HOLD: Duration = Duration::from_secs(10);
 
@@ -20,7 +22,9 @@ impl Overload {
     pub(super) fn update(&mut self, delays: impl Iterator<Item = Duration>, now: Moment) -> bool {
         let delays = Vec::from_iter(delays);
         let slow = delays.iter().filter(|delay| **delay >= QUEUED).count();
-        if delays.len() >= MIN_LINKS && slow * 3 > delays.len() * 2 {
+        let needed =
+            if delays.len() <= FEW_LINKS { delays.len() } else { delays.len() * 2 / 3 + 1 };
+        if delays.len() >= MIN_LINKS && slow >= needed {
             self.until = now.after(HOLD);
         }
         now < self.until

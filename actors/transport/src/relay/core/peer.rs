@@ -47,7 +47,7 @@ pub(super) struct Peer {
     next_trial: Moment,
     next_review: Moment,
     /// The number of trials in a row that have ended in trouble.
-    pub(super) vain_trials: u32,
+    vain_trials: u32,
     /// The position in the sequence of candidates.
     turn: usize,
     hold: Duration,
@@ -86,6 +86,16 @@ impl Peer {
             true if self.vain_trials < EAGER_TRIALS => Trouble::Cut,
             true => Trouble::Dead,
         }
+    }
+
+    /// Nodes that are probably dead come last, and take turns however long they have been so.
+    pub(super) fn place_in_line(&self) -> impl Ord + use<> {
+        (self.vain_trials.min(EAGER_TRIALS), self.next_trial)
+    }
+
+    /// Returns whether the direct path is down, and a relay has replaced it.
+    pub(super) fn is_bridged(&self) -> bool {
+        self.relay.is_some() && self.direct.is_down()
     }
 
     /// Returns the round trip to the node if it could be a relay for others.

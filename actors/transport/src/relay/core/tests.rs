@@ -267,6 +267,36 @@ fn a_dead_zone_costs_few_probes_and_a_node_that_returns_is_still_relayed() {
     assert!(matches!(model.run(6, cut)[..], [(5, Some(_))]));
 }
 
+/// Regression: it bridged one cut at a time.
+#[test]
+fn an_overloaded_node_bridges_a_cut_between_zones_within_fifteen_seconds() {
+    let mut model = Model::new(30, 0);
+    model.run(20, lan(Up(1)));
+    model.run(10, |_, _| Up(20));
+    let switches = model.run(15, |a, b| if a % 3 + b % 3 == 3 { Silent } else { Up(20) });
+    assert_eq!(BTreeSet::from_iter(switches.iter().map(|(to, _)| *to)).len(), 10);
+}
+
+/// Regression: it waited until the others had been dead for as long.
+#[test]
+fn a_node_that_was_dead_for_long_gets_its_turn() {
+    let mut model = Model::new(7, 0);
+    model.run(20, lan(Up(1)));
+    model.run(600, |a, b| if a == TARGET || b == TARGET { Refused } else { Up(1) });
+    model.run(30, |a, b| if a == TARGET || b == TARGET || b > 5 { Refused } else { Up(1) });
+    let back = |a, b| if (a, b) == (1, TARGET) || b > 5 { Refused } else { Up(1) };
+    assert!(matches!(model.run(20, back)[..], [(TARGET, Some(_))]));
+}
+
+/// Regression: three slow links of four counted as overload.
+#[test]
+fn a_single_prompt_link_relays_the_others() {
+    let mut model = Model::new(5, 0);
+    model.run(20, lan(Up(1)));
+    let switches = model.run(10, |a, b| if a == 1 && b < 5 { Up(300) } else { Up(1) });
+    assert_eq!(BTreeSet::from_iter(switches), [(2, Some(5)), (3, Some(5)), (4, Some(5))].into());
+}
+
 /// Regression: each lull began sixteen trials, which went on for up to 20 seconds.
 #[test]
 fn an_overload_that_comes_and_goes_or_loses_probes_causes_few_trials() {

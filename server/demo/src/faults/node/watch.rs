@@ -57,8 +57,12 @@ impl Subject {
         let mut add = |begin: String, end: &str| {
             all.insert(format!("Node {id} {end}"), format!("Node {id} {begin}"));
         };
-        if let Some(why) = (self.ready)().into_iter().find_map(|(_, check)| check.err()) {
-            add(format!("is not ready: {why}"), "is ready");
+        match (self.ready)().into_iter().find_map(|(name, check)| Some((name, check.err()?))) {
+            Some((name, why)) if name == "regions" || name == "running" => {
+                add(format!("is not ready: {why}"), "is ready");
+            }
+            Some(_) => add("is not ready, because it has just started".to_owned(), "is ready"),
+            None => {}
         }
         for sickness in observer.health.sick().values() {
             add(format!("is sick, and gives its leaders away: {sickness}"), "is healthy again");
