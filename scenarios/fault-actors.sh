@@ -8,22 +8,21 @@
 source "$(dirname "$0")/lib.sh"
 
 takes_writes() { put /v1/kv/keys/a 1 && expect_status 200; }
-# ACTOR COUNT: checks that the actor on node 1 has been restarted at least this often.
-has_restarted() { get /v1/actors/restarts && expect "[.items[] | select(.name == \"$1\")] | length >= $2"; }
 
 step "crash a replica that sleeps"
 get '/v1/regions?key=a'
 replica=store-1/region-$(jq '.items[0].id' <<<"$BODY")
-is_asleep() { get /v1/actors && expect "any(.items[]; .name == \"$replica\" and .state == \"asleep\")"; }
-wait_until 60 "the replica sleeps" is_asleep
+is_in_state() { get /v1/actors && expect "any(.items[]; .name == \"$replica\" and (.state | test(\"$1\")))"; }
+wait_until 60 "the replica sleeps" is_in_state asleep
 fault "{\"kind\": \"crash_actor\", \"node\": 1, \"actor\": \"$replica\"}"
 wait_until 30 "the replica runs again" has_happened "^$replica on node 1 runs again"
 wait_until 30 "the Region takes writes" takes_writes
 
-step "with a duration, an actor crashes again and again"
-fault '{"kind": "crash_actor", "node": 1, "actor": "gc", "duration": "1m"}'
-wait_until 30 "it has crashed twice" has_restarted gc 2
+step "with a duration, it crashes until it is quarantined; the end of the fault releases it"
+fault "{\"kind\": \"crash_actor\", \"node\": 1, \"actor\": \"$replica\", \"duration\": \"2m\"}"
+wait_until 60 "the replica is quarantined" has_happened 'the verdict is: quarantine'
 undo_faults
+wait_until 60 "the replica is back" is_in_state 'running|asleep'
 
 step "a Store cannot do without its log writer, so the node aborts and starts again"
 before=$(node_pid 2)

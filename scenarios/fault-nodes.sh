@@ -39,6 +39,8 @@ step "a node that was killed by hand stays down until it is restarted"
 kill_node 3
 wait_until 30 "the demo has noticed" has_happened '^Node 3 has exited'
 states_are 'running running down'
+post /v1/faults '{"kind": "pause", "node": 3}'
+expect_status 400
 fault '{"kind": "restart", "node": 3}'
 wait_ready 60 3
 wait_for_writes 20
@@ -49,7 +51,11 @@ fault '{"kind": "pause", "node": 1}'
 fault '{"kind": "pause", "node": 3}'
 post /v1/faults '{"kind": "kill", "node": 2}'
 expect_status 400
-undo_faults
+
+step "a signal to the demo undoes them too"
+read -r _ _ _ demo _ <"/proc/$(node_pid 2)/stat"
+kill -USR1 "$demo"
+wait_until 30 "the pauses have ended" states_are 'running running running'
 
 step "a node from \`troupe start\` has no such route, even with the configuration of a demo"
 kill_node 3

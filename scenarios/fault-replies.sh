@@ -26,8 +26,10 @@ step "with a key, he is paid once"
 transfer_twice -H 'Idempotency-Key: invoice-1'
 bob_has 30
 
-step "in an interactive transaction, only the commit loses its reply"
+step "reads and steps keep their replies, and only the commit loses its own"
 fault '{"kind": "lose_reply"}'
+post /v1/txn '{"then": [{"get": {"key": "bob"}}]}'
+expect_status 200
 post /v1/txns '{}'
 txn=/v1/txns/$(jq -r .txn <<<"$BODY")
 post "$txn/ops" '{"ops": [{"put": {"key": "bob", "value": "0"}}]}'

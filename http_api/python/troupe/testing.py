@@ -9,6 +9,7 @@ import urllib.error
 import urllib.request
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any, Self
 
@@ -105,7 +106,7 @@ class Cluster:
     def inject(self, kind: str, **fields: str | float) -> Fault:
         """Breaks something, and returns once the fault is in effect.
 
-        The fields are those of `/v1/faults`. `delay`, `duration` and `shift` may also be numbers of seconds.
+        Only the last node that runs goes down a moment later. The fields are those of `/v1/faults`. `delay`, `duration` and `shift` may also be numbers of seconds.
         """
         body = {name: _text(name, value) for name, value in fields.items()}
         return Fault(self, self._send("POST", "/v1/faults", {"kind": kind, **body})["id"])
@@ -113,10 +114,11 @@ class Cluster:
     def heal(self) -> None:
         """Ends all faults, and waits until every node is ready."""
         self._send("DELETE", "/v1/faults")
-        _until("every node is ready", lambda: all(_responds(f"{url}/readyz") for url in self.urls))
+        for url in self.urls:
+            _until(f"{url}/readyz succeeds", partial(_responds, f"{url}/readyz"))
 
     def leader_of(self, key: Data) -> int:
-        """Returns the number of the node that leads `key`, as far as PD knows."""
+        """Returns the number of the node that leads `key`. If that node does not respond, waits for another."""
 
         def leader() -> int | None:
             try:
@@ -126,7 +128,8 @@ class Cluster:
                     return None
                 raise
             # Each node has one Store, and they get their ids in the same order.
-            return int(region["leader"]["store"]) if region.get("leader") else None
+            store = int(region["leader"]["store"]) if region.get("leader") else None
+            return store if store and _responds(f"{self.urls[store - 1]}/livez") else None
 
         return _until("the key has a leader", leader)
 

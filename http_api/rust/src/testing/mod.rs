@@ -86,7 +86,7 @@ impl Cluster {
         Builder::new(self.urls.join(","))
     }
 
-    /// Breaks something, and returns once the fault is in effect.
+    /// Breaks something, and returns once the fault is in effect. The last node that runs goes down a moment later.
     pub async fn inject(&self, fault: Fault) -> Result<FaultId> {
         let request = ApiRequest::post("/v1/faults", fault.body.clone());
         let id = self.send(&request, fault.body["node"].as_u64()).await?["id"].as_u64();
@@ -113,15 +113,18 @@ impl Cluster {
         Ok(())
     }
 
-    /// Returns the number of the node that leads `key`, as far as PD knows.
+    /// Returns the number of the node that leads `key`. If that node does not respond, waits for another.
     pub async fn leader_of(&self, key: &str) -> Result<u32> {
         let (client, request) =
             (self.client()?, ApiRequest::get("/v1/regions").with_query("key", key));
-        // Each node has one Store, and they get their ids in the same order.
         let leader = async || {
-            let store =
-                client.request::<Value>(&request).await?["items"][0]["leader"]["store"].as_u64();
-            Ok(store.and_then(|it| it.try_into().ok()))
+            let regions: Value = client.request(&request).await?;
+            // Each node has one Store, and they get their ids in the same order.
+            let store = &regions["items"][0]["leader"]["store"];
+            match (1_u32..).zip(&self.urls).find(|(number, _)| *store == *number) {
+                Some((number, url)) if responds(url, "/livez").await => Ok(Some(number)),
+                _ => Ok(None),
+            }
         };
         until("the key has a leader", leader).await
     }

@@ -37,7 +37,7 @@ pub struct DemoArgs {
     /// Take free ports, print the nodes as JSON once they are ready, and stop when the input ends
     ///
     /// If the input has a line, it names a directory in which to leave the logs and slow traces.
-    #[arg(long)]
+    #[arg(long, conflicts_with = "tls")]
     pub for_test: bool,
     /// Run as one of the demo's nodes, with this configuration file
     #[arg(long, hide = true)]

@@ -31,7 +31,7 @@ pub(crate) struct Quality {
     pub is_cut: bool,
     pub delay: Duration,
     pub bytes_per_second: Option<u64>,
-    pub loss_percent: u8,
+    pub loss_percent: u64,
 }
 
 /// One direction of a link, for all of its connections.
@@ -166,7 +166,7 @@ impl Wire {
             };
             sleep_until(end).await;
         }
-        let is_lost = |_: &u32| rng.between(0, 100) < u64::from(quality.loss_percent);
+        let is_lost = |_: &u32| rng.between(0, 100) < quality.loss_percent;
         let stall = (0..MAX_LOSSES).take_while(is_lost).map(|nth| RETRANSMISSION * (1 << nth));
         (bytes, Instant::now() + stall.sum::<Duration>())
     }

@@ -8,7 +8,7 @@
 //! | `inside.rs` | nodes as threads of this process |
 //! | `processes.rs`, `member.rs` | nodes as processes: all of them, and each one |
 //! | `banner.rs` | readiness polling and the welcome banner |
-//! | `for_test.rs` | a cluster that belongs to a test |
+//! | `for_test.rs`, `slow_traces.rs` | a cluster that belongs to a test, and what a failed test leaves |
 pub(crate) mod banner;
 mod for_test;
 mod geo;
@@ -17,6 +17,7 @@ pub(crate) mod links;
 pub(crate) mod member;
 mod plan;
 mod processes;
+pub(crate) mod slow_traces;
 
 use crate::cli::DemoArgs;
 use links::Links;

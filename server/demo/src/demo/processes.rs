@@ -2,11 +2,13 @@
 use super::links::Links;
 use super::member::{self, Member};
 use super::plan::NodePlan;
+use super::slow_traces::SlowTraces;
 use super::{DemoError, DemoOptions, Mode, banner, for_test};
 use crate::faults::Control;
 use futures::future::join_all;
 use std::path::Path;
 use std::rc::Rc;
+use tokio::signal::unix::{SignalKind, signal};
 use troupe_actors::runtime::open_files;
 use troupe_config::Config;
 use troupe_node::boot::shutdown_signal;
@@ -15,8 +17,9 @@ use troupe_node::boot::shutdown_signal;
 pub(super) struct Demo<'a> {
     options: &'a DemoOptions,
     mode: Mode,
-    pub certs: Option<&'a Path>,
+    certs: Option<&'a Path>,
     pub members: Rc<[Member]>,
+    pub traces: Rc<SlowTraces>,
     /// Set if the demo offers faults.
     pub control: Option<Rc<Control>>,
 }
@@ -33,8 +36,10 @@ pub(super) fn run(
     let members = plans.into_iter().map(|plan| Member::new(plan, mode.logs_to_terminal));
     let members: Rc<[Member]> = members.collect::<Result<_, _>>()?;
     let files = (certs.map(Path::to_owned), options.control_file.clone());
-    let control = mode.has_faults.then(|| Control::new(members.clone(), links, files));
-    let demo = Demo { options, mode, certs, members, control };
+    let traces = Rc::<SlowTraces>::default();
+    let to_save = mode.is_for_test.then(|| traces.clone());
+    let control = mode.has_faults.then(|| Control::new(members.clone(), links, files, to_save));
+    let demo = Demo { options, mode, certs, members, traces, control };
     actix_rt::System::new().block_on(async {
         // In this order, the signal handlers exist before the first node does.
         let result = tokio::select! {
@@ -70,9 +75,10 @@ impl Demo<'_> {
         } else {
             self.greet(&urls, first);
         }
-        // With faults, the control sees to the nodes that exit.
-        if self.control.is_none() {
-            join_all(self.members.iter().map(report_exit)).await;
+        match &self.control {
+            // The control sees to the nodes that exit.
+            Some(control) => undo_on_signal(control).await,
+            None => drop(join_all(self.members.iter().map(report_exit)).await),
         }
         std::future::pending().await
     }
@@ -99,6 +105,14 @@ impl Demo<'_> {
             }
         }
         join_all(self.members.iter().map(Member::kill)).await;
+    }
+}
+
+/// With TLS, a node that has restarted without a majority admits nobody who could undo the faults.
+async fn undo_on_signal(control: &Rc<Control>) {
+    let Ok(mut signals) = signal(SignalKind::user_defined1()) else { return };
+    while signals.recv().await.is_some() {
+        control.end_all().await;
     }
 }
 

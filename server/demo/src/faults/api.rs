@@ -26,7 +26,8 @@ pub(crate) enum FaultKind {
 fn kind_by_name<'de, D: Deserializer<'de>>(from: D) -> Result<FaultKind, D::Error> {
     let name = String::deserialize(from)?;
     let kind = FaultKind::deserialize(StrDeserializer::<value::Error>::new(&name));
-    kind.map_err(D::Error::custom)
+    // The gateway takes an unknown variant for a step of a transaction.
+    kind.map_err(|error| D::Error::custom(error.to_string().replace("unknown variant", "no kind")))
 }
 
 /// A fault. Each kind takes only the fields that name it.
@@ -53,7 +54,7 @@ pub(crate) struct FaultBody {
     pub rate: Option<String>,
     /// For `thin_link`: how many of 100 packets are lost, from 1 to 90.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub loss_percent: Option<u8>,
+    pub loss_percent: Option<u64>,
     /// For `shift_clock`: how far the wall clock jumps, e.g. `1h` or `-30s`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shift: Option<String>,
@@ -173,4 +174,6 @@ pub(super) enum Order {
     /// Asks whether the actor runs or sleeps.
     Find(String),
     Crash(String),
+    /// Returns a replica to service, if its crashes have quarantined it.
+    Release(String),
 }

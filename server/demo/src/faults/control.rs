@@ -9,6 +9,7 @@ use super::core::{Effect, Fault, Faults, Power};
 use super::timeline::{STEP_MS, Timeline, event};
 use crate::demo::links::Links;
 use crate::demo::member::{Member, write_control_file};
+use crate::demo::slow_traces::SlowTraces;
 use futures::future::join_all;
 use serde_json::Value;
 use std::cell::{Cell, RefCell};
@@ -50,6 +51,8 @@ pub(crate) struct Control {
     links: Links,
     certs: Option<PathBuf>,
     control_file: Option<PathBuf>,
+    /// In a test, a node's slow traces are saved before it loses them.
+    traces: Option<Rc<SlowTraces>>,
     faults: RefCell<Faults>,
     timeline: RefCell<Timeline>,
     is_closed: Cell<bool>,
@@ -60,6 +63,7 @@ impl Control {
         members: Rc<[Member]>,
         links: Links,
         (certs, control_file): (Option<PathBuf>, Option<PathBuf>),
+        traces: Option<Rc<SlowTraces>>,
     ) -> Rc<Self> {
         let processes = members.iter().map(|_| Process::default()).collect();
         let (faults, timeline, is_closed) = Default::default();
@@ -69,6 +73,7 @@ impl Control {
             links,
             certs,
             control_file,
+            traces,
             faults,
             timeline,
             is_closed,
@@ -180,17 +185,33 @@ impl Control {
         TimelineOut { now_ms: now.get(), step_ms: STEP_MS, nodes, faults, events, points }
     }
 
-    async fn add(self: &Rc<Self>, from: u32, fault: Fault) -> Result<FaultOut, Refusal> {
-        if let (Effect::Crash(actor), Some(node)) = (&fault.effect, fault.body.node)
-            && !self.order(node, Order::Find(actor.clone())).await
-        {
-            let why = format!("no such actor is running on node {node}; its /v1/actors lists them");
-            return Err(Refusal::NotFound(why));
+    /// Returns whether the node's process is the demo's own, or will be once its faults end.
+    fn owns(&self, number: u32) -> bool {
+        let (member, process) = self.node(number);
+        member.is_running() || process.is_held_down.get()
+    }
+
+    /// Refuses a fault that would have no effect.
+    async fn check_target(&self, fault: &Fault) -> Result<(), Refusal> {
+        let Some(node) = fault.body.node else { return Ok(()) };
+        let refuse = |why| Err(Refusal::Invalid("node".to_owned(), format!("node {node} {why}")));
+        match &fault.effect {
+            Effect::Link(_) | Effect::Power(Power::Stopped) => Ok(()),
+            _ if !self.owns(node) => refuse("has exited; the fault `restart` starts it again"),
+            Effect::Crash(_) if self.faults.borrow().of_node(node).0 != Power::Running => {
+                refuse("is paused or down, so none of its actors can crash")
+            }
+            Effect::Crash(actor) if !self.order(node, Order::Find(actor.clone())).await => {
+                let why = format!("no such actor is running on node {node}; see its /v1/actors");
+                Err(Refusal::NotFound(why))
+            }
+            _ => Ok(()),
         }
-        let is_alive = |(member, process): (&Member, &Process)| {
-            (member.is_running() || process.is_held_down.get()).then_some(member.number)
-        };
-        let alive = Vec::from_iter(self.members.iter().zip(&self.processes).filter_map(is_alive));
+    }
+
+    async fn add(self: &Rc<Self>, from: u32, fault: Fault) -> Result<FaultOut, Refusal> {
+        self.check_target(&fault).await?;
+        let alive = Vec::from_iter((1..=self.members.len() as u32).filter(|it| self.owns(*it)));
         let id = self.faults.borrow_mut().add(fault.clone(), &alive)?;
         self.note(TimelineLane::Fault, true, fault.about.clone());
         let (this, begun) = (self.clone(), fault.clone());
@@ -264,6 +285,11 @@ impl Control {
             ended.push(fault);
         }
         self.converge_all(&ended).await;
+        for fault in ended {
+            if let (Effect::Crash(actor), Some(node)) = (fault.effect, fault.body.node) {
+                self.order(node, Order::Release(actor)).await;
+            }
+        }
         shown
     }
 
@@ -288,6 +314,9 @@ impl Control {
         }
         if power >= Power::Stopped {
             process.is_held_down.set(true);
+            if let Some(traces) = self.traces.as_ref().filter(|_| !process.is_paused.get()) {
+                traces.gather_from(member).await;
+            }
             return if power == Power::Killed { member.kill().await } else { member.stop().await };
         }
         if process.is_held_down.get() {

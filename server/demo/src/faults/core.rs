@@ -12,7 +12,7 @@ const MAX_DURATION: Duration = Duration::from_secs(30 * 86_400);
 /// Keeps a clock that is set back after 1970.
 const MAX_SHIFT: Duration = Duration::from_secs(3650 * 86_400);
 const MIN_RATE: u64 = 1024;
-const MAX_LOSS_PERCENT: u8 = 90;
+const MAX_LOSS_PERCENT: u64 = 90;
 
 /// The state of a node's process. Of several, the last counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -59,7 +59,7 @@ fn length(field: &str, text: &str, max: Duration) -> Result<Duration, Refusal> {
     (!length.is_zero() && length <= max).then_some(length).ok_or_else(|| invalid(field, problem))
 }
 
-fn thin(rate: Option<String>, loss: Option<u8>) -> Result<(Quality, String), Refusal> {
+fn thin(rate: Option<String>, loss: Option<u64>) -> Result<(Quality, String), Refusal> {
     let parse =
         |text: String| text.parse::<ByteSize>().map_err(|it| invalid("rate", it.to_string()));
     let rate = rate.map(parse).transpose()?;

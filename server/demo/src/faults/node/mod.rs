@@ -58,12 +58,15 @@ fn obey(order: Order) -> impl Future<Output = Value> {
             seams::suffer(*conditions);
             true
         }
+        Order::Release(_) => true,
         Order::Find(actor) => seams::find(actor).is_some(),
         Order::Crash(actor) => seams::find(actor).is_some_and(|it| it.crash()),
     };
     async move {
-        if let (Order::Suffer(conditions), Some(subject)) = (order, SUBJECT.get()) {
-            subject.until_disks_are(conditions.is_disk_full).await;
+        match (order, SUBJECT.get()) {
+            (Order::Suffer(it), Some(subject)) => subject.until_disks_are(it.is_disk_full).await,
+            (Order::Release(actor), Some(subject)) => subject.release(&actor).await,
+            _ => {}
         }
         is_done.into()
     }

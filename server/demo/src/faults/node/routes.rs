@@ -130,7 +130,10 @@ async fn lose_reply(
     next: Next<BoxBody>,
 ) -> Result<ServiceResponse, actix_web::Error> {
     let response = next.call(request).await?;
+    let is_txn = response.request().path().starts_with("/v1/txn");
+    let has_only_read = is_txn && !response.headers().contains_key("kv-version");
     if response.status().is_success()
+        && !has_only_read
         && seams::conditions().may_lose_replies
         && demo().call(Request::Committed).await == Some(Ok::<_, Refusal>(true))
     {

@@ -6,6 +6,7 @@ use crate::faults::timeline::event;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
+use troupe_actors::node::RegionService;
 use troupe_actors::replica::store::inbox::LocalStores;
 use troupe_actors::replica::store::space::Room;
 use troupe_actors::runtime::env::Env;
@@ -13,7 +14,8 @@ use troupe_actors::runtime::observe::histogram::Counts;
 use troupe_actors::runtime::registry::{ActorId, ActorState};
 use troupe_http_api::{HttpParts, ReadyChecks};
 use troupe_node::node::Node;
-use troupe_types::{Generation, NodeId, RegionId, SYSTEM_REGION, Term};
+use troupe_types::request::{RegionBody, RegionRequest, RegionTarget};
+use troupe_types::{Generation, NodeId, RegionEpoch, RegionId, SYSTEM_REGION, StoreId, Term};
 
 const INTERVAL: Duration = Duration::from_millis(100);
 /// How many of a Store's replicas that are awake are looked at.
@@ -49,6 +51,23 @@ impl Subject {
             }
         };
         let _ = tokio::time::timeout(Duration::from_secs(3), noticed).await;
+    }
+
+    /// Releases the replica with the name `actor`. Nothing happens unless it is quarantined.
+    pub(super) async fn release(&self, actor: &str) {
+        let ids = actor.strip_prefix("store-").and_then(|it| it.split_once("/region-"));
+        let Some((Ok(store), Ok(region))) = ids.map(|(a, b)| (a.parse(), b.parse())) else {
+            return;
+        };
+        // The quarantine after the last crash may not be recorded yet.
+        tokio::time::sleep(2 * INTERVAL).await;
+        let target = RegionTarget { region: RegionId(region), epoch: RegionEpoch::INITIAL };
+        let body = RegionBody::Release { force: false };
+        let deadline = self.env.now().after(Duration::from_secs(3));
+        let _ = self
+            .stores
+            .serve(RegionRequest { store: StoreId(store), target, body }, deadline)
+            .await;
     }
 
     /// Returns the node's troubles, by the sentence that will announce the end of each.
