@@ -103,7 +103,7 @@ fn gets_share_a_snapshot_but_not_their_timestamps_or_errors() {
 #[test]
 fn raw_gets_share_a_snapshot_but_not_their_errors() {
     with_wire(async |wire| {
-        let raw = |text: &str| raw_key(0, text.as_bytes());
+        let raw = |text: &str| raw_key(0, format!("k/{text}").as_bytes());
         for (key, bytes, ttl) in [("a", 2, 0), ("large", 100_000, 0), ("expired", 1, 1)] {
             let (key, value) = (raw(key), vec![b'v'; bytes].into());
             let (node, context) = wire.route(&key).await;

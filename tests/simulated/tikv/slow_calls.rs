@@ -213,10 +213,12 @@ fn a_traceparent_covers_only_the_first_calls_of_a_stream() {
     with_wire(async |wire| {
         let key = raw_key(0, b"a");
         let (node, context) = wire.route(&key).await;
-        let get = Cmd::RawGet(RawGetRequest { context, key, ..Default::default() });
+        // Single gets would share a call.
+        let get = RawBatchGetRequest { context, keys: vec![key], ..Default::default() };
+        let get = Cmd::RawBatchGet(get);
         wire.traceparent.set(Some("00-nonsense"));
         wire.run_batch(node, vec![get.clone()]).await;
-        assert_eq!(wire.counted(node, "RawGet", Outcome::Ok), 1);
+        assert_eq!(wire.counted(node, "RawBatchGet", Outcome::Ok), 1);
         wire.traceparent.set(Some(TRACEPARENT));
         wire.run_batch(node, vec![get; 150]).await;
         let spans = wire.service(node).env().traces.trace(TRACE);
