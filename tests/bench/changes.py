@@ -28,11 +28,23 @@ import time
 VALUE_BYTES = 4000
 ROWS_PER_PUT = 200
 PROBE_KEYS = 1000
+GIVEN_PORTS: set[int] = set()
 
 
-def free_port():
-    with socket.create_server(("127.0.0.1", 0)) as server:
-        return server.getsockname()[1]
+def free_port(partner: int = 0) -> int:
+    """Returns a port that is free, like the one `partner` above it.
+
+    It lies below the ephemeral ports, which a connection could take before the node has started.
+    """
+    while True:
+        port = random.randrange(22_000, 31_000)
+        both = {port, port + partner}
+        with contextlib.suppress(OSError):
+            for each in both:
+                socket.create_server(("127.0.0.1", each)).close()
+            if not both & GIVEN_PORTS:
+                GIVEN_PORTS.update(both)
+                return port
 
 
 class Node:

@@ -12,7 +12,6 @@ import os
 import pathlib
 import random
 import re
-import socket
 import statistics
 import sys
 import tempfile
@@ -37,13 +36,6 @@ SETTINGS = [
     "snapshot.concurrent-receive=64",
 ]
 FAILURES = (OSError, AssertionError, http.client.HTTPException)
-PORTS = itertools.count(21_000)
-
-
-def free_port() -> int:
-    while True:
-        with contextlib.suppress(OSError), socket.create_server(("127.0.0.1", next(PORTS))) as listener:
-            return int(listener.getsockname()[1])
 
 
 def tcp_packets() -> int:
@@ -55,8 +47,6 @@ def tcp_packets() -> int:
 class Member(Node):
     def __init__(self, troupe: pathlib.Path, folder: pathlib.Path, number: int, *arguments: str) -> None:
         super().__init__(troupe, folder, f"node-{number}")
-        # Thirty nodes open thousands of connections, which would take an ephemeral port before its node does.
-        self.port, self.grpc = free_port(), f"127.0.0.1:{free_port()}"
         self.zone = ZONES[number % len(ZONES)]
         self.command = [troupe, "start", "--data", self.data, "--http", f"127.0.0.1:{self.port}", "--grpc", self.grpc]
         self.command += [f"--label=zone={self.zone}", *(f"--set={it}" for it in SETTINGS), *arguments]

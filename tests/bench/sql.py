@@ -12,7 +12,6 @@ import dataclasses
 import http.client
 import json
 import os
-import random
 import re
 import shutil
 import signal
@@ -26,7 +25,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from changes import head, row
+from changes import free_port, head, row
 
 HOST = "127.0.0.1"
 # Troupe's port for TiDB lies this far above its gRPC port.
@@ -68,20 +67,10 @@ class Cluster(contextlib.ExitStack):
         self.nodes, self.cgroup = nodes, cgroup
         self.folder = Path(self.enter_context(tempfile.TemporaryDirectory(dir=parent))).resolve()
         self.processes: dict[str, Process] = {}
-        self.taken: set[int] = set()
         self.sql_port = self.port()
 
     def port(self) -> int:
-        """Returns a free port below the ephemeral ones. The one for TiDB above it is free too."""
-        while True:
-            port = random.randrange(22_000, 31_000)
-            both = {port, port + TIDB_PORT_OFFSET}
-            with contextlib.suppress(OSError):
-                for each in both:
-                    socket.create_server((HOST, each)).close()
-                if not both & self.taken:
-                    self.taken |= both
-                    return port
+        return free_port(partner=TIDB_PORT_OFFSET)
 
     def start(self, name: str, *command: object) -> None:
         # The user's variables must not point a node at real data or another cluster.
