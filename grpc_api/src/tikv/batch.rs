@@ -168,8 +168,17 @@ impl Requests {
         if self.running.len() > already_running || !is_over_rate {
             self.client.charge(bytes);
         }
-        if !answers.is_empty() {
-            self.answer(Finished::new(answers, ids, memory.sibling(), None), message);
+        if answers.is_empty() {
+            return;
+        }
+        let finish = |answers| Finished::new(answers, ids.clone(), memory.sibling(), None);
+        let finished = finish(answers);
+        if finished.encoded_bytes < MESSAGE_BYTES {
+            return self.answer(finished, message);
+        }
+        // The answers of tasks are spread over messages that a client's default limit admits.
+        for answer in finished.answers {
+            self.running.spawn_local(ready(finish(vec![answer])));
         }
     }
 

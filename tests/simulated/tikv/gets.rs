@@ -22,6 +22,7 @@ impl Wire {
         let mut stream = self.open(node, "/tikvpb.Tikv/BatchCommands", message, true).await;
         let mut replies = BTreeMap::new();
         while let Ok(message) = stream.next::<BatchCommandsResponse>().await {
+            assert!(message.encoded_len() < 4 << 20, "gRPC's clients refuse such a message");
             for (id, response) in message.request_ids.into_iter().zip(message.responses) {
                 assert!(replies.insert(id, response.cmd.unwrap()).is_none(), "{id} came twice");
             }
@@ -132,6 +133,17 @@ fn raw_gets_share_a_snapshot_but_not_their_errors() {
 
         let refused = wire.raw_get_together(wire.others(node)[0], &gets[..1]).await.remove(0);
         assert!(refused.region_error.unwrap().not_leader.is_some());
+    });
+}
+
+#[test]
+fn many_values_of_middling_size_come_in_several_messages() {
+    with_wire(async |wire| {
+        wire.store(&[name("a")], 60_000, None).await;
+        let ((node, context), version) = (wire.route(&name("a")).await, wire.now().await);
+        let get = GetRequest { context, key: name("a"), version, need_commit_ts: false };
+        let replies = wire.get_together(node, &vec![get; 128]).await;
+        assert!(replies.iter().all(|it| it.value.len() == 60_000));
     });
 }
 
