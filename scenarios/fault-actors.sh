@@ -24,6 +24,17 @@ wait_until 60 "the replica is quarantined" has_happened 'the verdict is: quarant
 undo_faults
 wait_until 60 "the replica is back" is_in_state 'running|asleep'
 
+step "it is also released if its node is down when the fault ends"
+replica=store-3/${replica#*/}
+fault "{\"kind\": \"crash_actor\", \"node\": 3, \"actor\": \"$replica\", \"duration\": \"2m\"}"
+crashes=$(jq .id <<<"$BODY")
+wait_until 60 "the replica is quarantined" has_happened "^$replica .*the verdict is: quarantine"
+fault '{"kind": "kill", "node": 3}'
+delete "/v1/faults/$crashes" && expect_status 200
+undo_faults
+is_back() { curl -sf "$(url 3)/v1/actors" | jq -e --arg name "$replica" 'any(.items[]; .name == $name and (.state | test("running|asleep")))'; }
+wait_until 60 "the replica is back" is_back
+
 step "a Store cannot do without its log writer, so the node aborts and starts again"
 before=$(node_pid 2)
 fault '{"kind": "crash_actor", "node": 2, "actor": "store-2/log-writer"}'

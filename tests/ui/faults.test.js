@@ -38,13 +38,17 @@ describe("a demo with faults", () => {
   after(() => (site.close(), cluster.stop()));
 
   test("a killed leader is replaced, and the writes go on", async () => {
-    const { id, leader } = await cluster.regionOf("dashboard");
-    if (leader.store !== 3) await cluster.request("POST", "/v1/operators?wait=20s", { region: id, kind: "transfer-leader", store: 3 });
+    const { id } = await cluster.regionOf("dashboard");
     const page = await choose("node=1");
     await press(page, "Send writes");
     await page.getByRole("img", { name: "Slowest over time" }).locator("rect").nth(3).waitFor();
     await page.getByRole("link", { name: "Node 3: running" }).click();
     await page.getByRole("heading", { name: "Node 3" }).waitFor();
+    // At the last moment, because a node on a busy machine may give its leaders away.
+    await until("node 3 leads", async () => {
+      if ((await cluster.regionOf("dashboard")).leader?.store === 3) return true;
+      await cluster.request("POST", "/v1/operators?wait=20s", { region: id, kind: "transfer-leader", store: 3 });
+    });
     await press(page, "Kill");
     await see(page, "Node 3: down");
     await happens(page, "Kill node 3", new RegExp(`^Node [12] leads Region ${id}`));

@@ -106,7 +106,8 @@ class Cluster:
     def inject(self, kind: str, **fields: str | float) -> Fault:
         """Breaks something, and returns once the fault is in effect.
 
-        Only the last node that runs goes down a moment later. The fields are those of `/v1/faults`. `delay`, `duration` and `shift` may also be numbers of seconds.
+        Only the last node that runs goes down a moment later. The fields are those of `/v1/faults`.
+        `delay`, `duration` and `shift` may also be numbers of seconds.
         """
         body = {name: _text(name, value) for name, value in fields.items()}
         return Fault(self, self._send("POST", "/v1/faults", {"kind": kind, **body})["id"])
@@ -136,7 +137,9 @@ class Cluster:
     def _send(self, method: str, path: str, body: Json | None = None) -> Json:
         # The fault's own node comes last, because it would respond before the fault is in effect.
         nodes = sorted(self.nodes, key=lambda node: node["id"] == (body or {}).get("node"))
-        url = _until("a node responds", lambda: next((n["http"] for n in nodes if _responds(f"{n['http']}/livez")), None))
+        urls = [node["http"] for node in nodes]
+        # A node that has been started by hand offers no faults.
+        url = _until("a node responds", lambda: next((it for it in urls if _responds(f"{it}/v1/faults")), None))
         request = urllib.request.Request(url + path, json.dumps(body).encode() if body else None, method=method)
         try:
             with _opener.open(request, timeout=PATIENCE) as response:

@@ -135,7 +135,8 @@ impl Cluster {
         nodes.sort_by_key(|(number, _)| Some(*number) == victim);
         let find = async || {
             for (_, url) in &nodes {
-                if responds(url, "/livez").await {
+                // A node that has been started by hand offers no faults.
+                if responds(url, "/v1/faults").await {
                     return Ok(Some(url.as_str()));
                 }
             }

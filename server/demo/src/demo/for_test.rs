@@ -1,10 +1,12 @@
-//! `troupe demo --for-test`: a cluster that lives as long as its input is open, and so ends with a test
-//! that is killed. The harnesses in Python and Rust build on it.
+//! `troupe demo --for-test`: a cluster that lives as long as its input and its parent, and so ends with a
+//! test that is killed. The harnesses in Python and Rust build on it.
 use super::DemoError;
 use super::processes::Demo;
 use std::fs;
 use std::io;
+use std::os::unix::process::parent_id;
 use std::path::Path;
+use std::time::Duration;
 use tokio::sync::oneshot;
 
 /// They come before the user's own settings.
@@ -23,9 +25,22 @@ pub(super) async fn until_finished(demo: &Demo<'_>) -> Result<(), DemoError> {
     let (sender, line) = oneshot::channel();
     // A task of the runtime would keep the process from ending after a signal.
     std::thread::spawn(move || sender.send(io::stdin().lines().next().and_then(Result::ok)));
-    let Some(folder) = line.await.ok().flatten().filter(|it| !it.is_empty()) else { return Ok(()) };
+    let line = tokio::select! {
+        biased;
+        line = line => line.ok().flatten(),
+        () = until_orphaned() => None,
+    };
+    let Some(folder) = line.filter(|it| !it.is_empty()) else { return Ok(()) };
     let saved = save(demo, Path::new(&folder)).await;
     saved.map_err(|source| DemoError::Files { path: folder.into(), source })
+}
+
+/// A process that the test has forked keeps the input open.
+async fn until_orphaned() {
+    let parent = parent_id();
+    while parent_id() == parent {
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
 }
 
 async fn save(demo: &Demo<'_>, folder: &Path) -> io::Result<()> {

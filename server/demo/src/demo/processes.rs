@@ -96,7 +96,12 @@ impl Demo<'_> {
     }
 
     async fn stop(&self) {
-        self.control.iter().for_each(|control| control.close());
+        if let Some(control) = &self.control {
+            if self.options.keep.is_some() {
+                control.end_crashes().await;
+            }
+            control.close();
+        }
         // Nothing is gained by handing over the leaders of data that is about to be deleted.
         if self.options.keep.is_some() {
             tokio::select! {

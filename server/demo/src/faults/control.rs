@@ -43,6 +43,8 @@ struct Process {
     may_abort: Cell<bool>,
     /// A fault has ended it. One that has exited by itself stays down until a fault restarts it.
     is_held_down: Cell<bool>,
+    /// Actors that an ended fault may have left in quarantine, which outlasts the process.
+    to_release: RefCell<Vec<String>>,
 }
 
 pub(crate) struct Control {
@@ -275,21 +277,27 @@ impl Control {
         self.end(&Vec::from_iter(self.list().iter().map(|it| it.id))).await
     }
 
+    /// Ends the faults that would leave a quarantine in the nodes' data.
+    pub(crate) async fn end_crashes(self: &Rc<Self>) {
+        let is_crash = |id: &u64| {
+            self.faults.borrow().get(*id).is_some_and(|it| matches!(it.effect, Effect::Crash(_)))
+        };
+        self.end(&Vec::from_iter(self.list().iter().map(|it| it.id).filter(is_crash))).await;
+    }
+
     /// Ends those of `ids` that are active, and returns them.
     async fn end(self: &Rc<Self>, ids: &[u64]) -> Vec<FaultOut> {
         let (mut ended, mut shown) = (Vec::new(), Vec::new());
         for &id in ids {
             let Some(fault) = self.faults.borrow_mut().remove(id) else { continue };
             self.note(TimelineLane::Fault, false, format!("Ended: {}", fault.about));
+            if let (Effect::Crash(actor), Some(node)) = (&fault.effect, fault.body.node) {
+                self.node(node).1.to_release.borrow_mut().push(actor.clone());
+            }
             shown.push(fault.shown(id, None));
             ended.push(fault);
         }
         self.converge_all(&ended).await;
-        for fault in ended {
-            if let (Effect::Crash(actor), Some(node)) = (fault.effect, fault.body.node) {
-                self.order(node, Order::Release(actor)).await;
-            }
-        }
         shown
     }
 
@@ -328,6 +336,11 @@ impl Control {
         }
         if !is_paused && process.conditions.replace(conditions) != conditions {
             self.order(number, Order::Suffer(conditions)).await;
+        }
+        for actor in process.to_release.take() {
+            if !self.order(number, Order::Release(actor.clone())).await {
+                process.to_release.borrow_mut().push(actor);
+            }
         }
     }
 

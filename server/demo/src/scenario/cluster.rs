@@ -56,7 +56,10 @@ impl Cluster {
         // An earlier cluster in the same folder has left one.
         let _ = fs::remove_file(&control);
         let output = File::create(&log).map_err(failed)?;
-        let demo = Command::new(&program)
+        let mut command = Command::new(&program);
+        #[cfg(target_os = "linux")]
+        crate::sys::die_with_parent(command.as_std_mut());
+        let demo = command
             .args(["demo", "--processes", "--nodes", &nodes.to_string()])
             .args(["--regions", &regions.to_string(), "--keep"])
             .arg(folder.join("cluster"))

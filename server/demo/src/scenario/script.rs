@@ -73,7 +73,10 @@ fn spawn(
     lib: &Path,
 ) -> std::io::Result<Child> {
     let urls = cluster.urls();
-    Command::new("bash")
+    let mut command = Command::new("bash");
+    #[cfg(target_os = "linux")]
+    crate::sys::die_with_parent(command.as_std_mut());
+    command
         // Merge stderr into stdout to keep steps and messages in order.
         .arg("-c")
         .arg("exec bash \"$0\" 2>&1")
