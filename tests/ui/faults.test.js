@@ -47,7 +47,7 @@ describe("a demo with faults", () => {
     // At the last moment, because a node on a busy machine may give its leaders away.
     await until("node 3 leads", async () => {
       if ((await cluster.regionOf("dashboard")).leader?.store === 3) return true;
-      await cluster.request("POST", "/v1/operators?wait=20s", { region: id, kind: "transfer-leader", store: 3 });
+      await cluster.request("POST", `/v1/regions/${id}/transfer-leader`, { store: 3 });
     });
     await press(page, "Kill");
     await see(page, "Node 3: down");
