@@ -36,6 +36,8 @@ use troupe_types::{Moment, NodeId, StoreId, TraceTags};
 
 /// Maximum number of links to one node. More would cost a large cluster too many connections.
 const MAX_LINKS: usize = 8;
+/// How often idle connections are looked for.
+const CLOSE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The transport's handle to a link actor.
 struct LinkHandle {
@@ -103,7 +105,8 @@ impl GrpcTransport {
             }
             links.iter().for_each(ChildHandle::stop);
         }));
-        Arc::new(Self {
+        let env = parts.env.clone();
+        let transport = Arc::new(Self {
             // Snapshots use separate connections: a receiver waiting for its disk stops reading,
             // which blocks the whole connection.
             snapshots: SnapshotSender::new(&parts, Arc::new(Channels::new(&parts))),
@@ -113,7 +116,16 @@ impl GrpcTransport {
             links: DashMap::new(),
             opener,
             parts,
-        })
+        });
+        let weak = Arc::downgrade(&transport);
+        env.spawner.clone().spawn_local(Box::pin(async move {
+            loop {
+                env.spawner.sleep(CLOSE_INTERVAL).await;
+                let Some(transport) = weak.upgrade() else { return };
+                transport.close_unused_connections();
+            }
+        }));
+        transport
     }
 
     /// Returns the network counters, which may be shared with the server.
@@ -387,8 +399,6 @@ impl Transport for GrpcTransport {
         via: Option<NodeId>,
         deadline: Moment,
     ) -> BoxFuture<'static, Result<(), TransportError>> {
-        // Probes never stop, so this needs no timer of its own.
-        self.close_unused_connections();
         let Some(address) = self.parts.directory.address_of(node) else {
             return std::future::ready(Err(TransportError::UnknownAddress)).boxed();
         };

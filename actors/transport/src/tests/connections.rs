@@ -283,7 +283,5 @@ async fn a_connection_for_rare_calls_is_closed_once_it_is_idle() {
     transport.call_pd(&net.address, timestamps, net.deadline(60_000)).await.unwrap().unwrap();
     assert!(net.directory_there.presence(NodeId(1)).is_some());
     clock.1.store(11, Ordering::SeqCst);
-    // A probe of any node tidies up.
-    transport.probe(NodeId(9), None, net.deadline(60_000)).await.unwrap_err();
     until("the connection ends", || net.directory_there.has_hung_up(NodeId(1))).await;
 }
