@@ -299,8 +299,8 @@ bench-trace: ## measure what tracing, the history and a dashboard cost, against 
 	tests/instructions/tracing.py "$(RELEASE_DIR)/troupe" "$(RELEASE_DIR)/troupe-untraced"
 	"$(TROUPE_BENCH)" trace --untraced "$(RELEASE_DIR)/troupe-untraced" --dir "$(BENCH_DIR)" $(ARGS)
 
-crash: ## kill, pause and partition real nodes, fill their disks, interrupt snapshots: make crash EVENTS=300 SEED=7
-	$(BUILD) --bin nemesis
+crash: test-binaries ## kill, pause and partition real nodes, fill their disks, interrupt snapshots: make crash EVENTS=300 SEED=7
+	$(INTEGRATION) --test real --no-run
 	exec "$(CARGO_TARGET_DIR)/debug/nemesis" --events "$(EVENTS)" --seed "$(SEED)" $(ARGS)
 
 replace: ## replace a replica of a large Region under steady writes, and kill its receiver: make replace GIB=4
