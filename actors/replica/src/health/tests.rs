@@ -292,6 +292,22 @@ fn late_answers_do_not_lead_to_more_questions() {
     assert!(trips.get() <= 20 * 30 * 29, "{}", trips.get());
 }
 
+/// Regression: new nodes have too few peers to notice overload, and flooded the old ones with questions.
+#[test]
+fn a_store_that_waits_for_a_processor_gets_one_question_a_round_from_each_peer() {
+    let (mut cluster, trips) = (Cluster::new(4), std::rc::Rc::new(std::cell::Cell::new(0)));
+    let counted = trips.clone();
+    cluster.round_trip = Box::new(move |_, to| {
+        counted.update(|it| it + usize::from(to == 0));
+        Some(if to == 0 { 200 } else { 1 })
+    });
+    let starved = Measured { lateness: ms(200), ..syncs(1) };
+    cluster.run(2, first(starved.clone()));
+    trips.set(0);
+    assert_eq!(cluster.run(10, first(starved)), [(0, Cpu)]);
+    assert_eq!(trips.get(), 20 * 3);
+}
+
 /// Regression: the Stores in the middle of a zone were next to none that they share a Region with.
 #[test]
 fn every_store_of_three_large_zones_is_watched_by_stores_that_it_watches() {

@@ -4,7 +4,7 @@ use super::samples::{Samples, WINDOW};
 use super::{INTERVAL, lower_median};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
-use troupe_runtime::observe::health::{HealthNote, Reception};
+use troupe_runtime::observe::health::{HealthNote, Reception, Symptom};
 use troupe_types::{Moment, StoreId};
 
 /// A Store watches this many neighbours on each side in the order of [`place`], so they watch it too.
@@ -15,8 +15,8 @@ const VISITED: usize = 2;
 /// the most questions for one peer, and for all together.
 const QUESTIONS: (usize, usize) = (8, 32);
 const QUESTIONS_IN_DOUBT: (usize, usize) = (64, 128);
-/// Doubts about more peers than this suggest overload. A series of questions then ends with an answer
-/// that is `QUEUED` late, because more would lengthen the queue.
+/// Doubts about more peers than this suggest overload, and so does a peer that waits `QUEUED` for a
+/// processor. A series of questions then ends with an answer that late, because more would lengthen the queue.
 const FEW_DOUBTS: usize = 4;
 const QUEUED: Duration = Duration::from_millis(5);
 /// An answer that is this late raises doubts. TCP takes at least 200 ms to repair a loss.
@@ -178,6 +178,7 @@ impl Peers {
             peer.has_restarted = peer.note.as_ref().is_some_and(|old| old.life != note.life);
             (peer.steady_since, peer.is_returning) = (now, true);
         }
+        let is_starved = note.delays.get(&Symptom::Cpu).is_some_and(|wait| *wait >= QUEUED);
         (peer.note, peer.heard_at) = (Some(note), now);
         peer.time_answer(sent, now);
         if peer.is_returning && !peer.probation.is_on() {
@@ -186,8 +187,8 @@ impl Peers {
         }
         let mut asks_again = false;
         if peer.asked_at == Some(sent) {
-            let is_overloaded =
-                self.doubted.len() > FEW_DOUBTS && peer.delay_of(now.since(sent)) >= QUEUED;
+            let is_overloaded = (is_starved || self.doubted.len() > FEW_DOUBTS)
+                && peer.delay_of(now.since(sent)) >= QUEUED;
             asks_again = peer.questions_left > 0 && (!is_overloaded || peer.probation.is_on());
             peer.questions_left = peer.questions_left.saturating_sub(1);
             peer.asked_at = asks_again.then_some(now);
