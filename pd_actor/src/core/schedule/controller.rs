@@ -283,6 +283,7 @@ impl Serving {
     ) {
         self.controller.is_planning = false;
         self.controller.next_round = turn.now.after(self.options.round_gap);
+        let mut evened = BTreeMap::new();
         for (scheduler, plan) in plans {
             let failed =
                 || Plan { verdict: Some("its actor is restarting".to_owned()), ..Plan::default() };
@@ -300,17 +301,34 @@ impl Serving {
                 self.lane(scheduler, region, turn.now).new.push(region);
             }
             for proposal in proposals {
-                let region = proposal.region;
-                if let Err(PdError::Refused { code: Code::ServerBusy, .. }) =
-                    self.admit(scheduler, proposal, turn)
-                {
-                    waiting.push(region);
+                let (region, stores) = (proposal.region, self.evened_by(scheduler, &proposal));
+                // It was planned without the other balancer's transfers, whose end starts a new round.
+                if stores.iter().any(|it| evened.get(it).is_some_and(|by| *by != scheduler)) {
+                    continue;
+                }
+                match self.admit(scheduler, proposal, turn) {
+                    Ok(()) => evened.extend(stores.into_iter().map(|store| (store, scheduler))),
+                    Err(PdError::Refused { code: Code::ServerBusy, .. }) => waiting.push(region),
+                    Err(_) => {}
                 }
             }
             if !waiting.is_empty() {
                 self.keep_waiting(scheduler, &waiting, turn.now);
             }
             scattered.into_iter().for_each(|(start, reached)| self.on_scattered(&start, reached));
+        }
+    }
+
+    /// Returns the Stores at both ends of a leader transfer that is proposed for balance.
+    fn evened_by(&self, scheduler: Scheduler, proposal: &Proposal) -> Vec<StoreId> {
+        let leader = self.routes.get(proposal.region).and_then(|route| route.leader);
+        match (&proposal.request, leader) {
+            (OperatorRequest::TransferLeader { store }, Some(leader))
+                if scheduler.is_balancer() =>
+            {
+                vec![leader.store, *store]
+            }
+            _ => Vec::new(),
         }
     }
 
