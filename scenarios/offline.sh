@@ -2,7 +2,7 @@
 # title: A stopped node's directory is inspected, verified and exported without a change, even if it is damaged
 # nodes: 1
 # regions: 2
-# options: --fixed-regions
+# options: --fixed-regions --set storage.flush-interval=1h
 # timeout: 3m
 # parallel: yes
 # shellcheck source=scenarios/lib.sh
@@ -49,6 +49,7 @@ troupe kv del doc/7
 troupe kv put --ttl 9h doc/8 lasting
 troupe kv put --keyspace 7 other keyspace
 python3 "$HERE/upgrade.py" "$(control '.nodes[0].grpc')" leave-locks
+# No flush is due before the node is killed.
 troupe kv put --space raw last only-in-the-log
 documents=$(exported kv prefix=doc/) raw=$(exported raw)
 kill_node 1
