@@ -308,6 +308,21 @@ fn a_store_that_waits_for_a_processor_gets_one_question_a_round_from_each_peer()
     assert_eq!(trips.get(), 20 * 3);
 }
 
+/// Regression: a short wait for a processor made no Store sick, but hid its rare losses.
+#[test]
+fn rare_losses_are_found_on_a_busy_machine() {
+    for seed in 0..10 {
+        let (mut cluster, mut rng) = (Cluster::new(3), SeededRngs::new(seed).rng("losses"));
+        cluster.run(2, |_| syncs(1));
+        cluster.round_trip = Box::new(move |from, to| match from == 0 || to == 0 {
+            true => (rng.between(0, 100) >= 3).then_some(10),
+            false => Some(1),
+        });
+        let busy = Measured { lateness: ms(10), ..syncs(1) };
+        assert_eq!(cluster.run(15, first(busy)), [(0, Network)], "seed {seed}");
+    }
+}
+
 /// Regression: the Stores in the middle of a zone were next to none that they share a Region with.
 #[test]
 fn every_store_of_three_large_zones_is_watched_by_stores_that_it_watches() {

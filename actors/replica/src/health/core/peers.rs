@@ -1,7 +1,7 @@
 //! Fetches the notes of other Stores, and records how their answers arrive.
 use super::probation::Probation;
 use super::samples::{Samples, WINDOW};
-use super::{INTERVAL, lower_median};
+use super::{INTERVAL, least_delay, lower_median};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 use troupe_runtime::observe::health::{HealthNote, Reception, Symptom};
@@ -15,8 +15,8 @@ const VISITED: usize = 2;
 /// the most questions for one peer, and for all together.
 const QUESTIONS: (usize, usize) = (8, 32);
 const QUESTIONS_IN_DOUBT: (usize, usize) = (64, 128);
-/// Doubts about more peers than this suggest overload, and so does a peer that waits `QUEUED` for a
-/// processor. A series of questions then ends with an answer that late, because more would lengthen the queue.
+/// Doubts about more peers than this suggest overload, and so does a peer that waits long for a processor.
+/// A series of questions then ends with an answer that is `QUEUED` late, because more would lengthen the queue.
 const FEW_DOUBTS: usize = 4;
 const QUEUED: Duration = Duration::from_millis(5);
 /// An answer that is this late raises doubts. TCP takes at least 200 ms to repair a loss.
@@ -178,7 +178,8 @@ impl Peers {
             peer.has_restarted = peer.note.as_ref().is_some_and(|old| old.life != note.life);
             (peer.steady_since, peer.is_returning) = (now, true);
         }
-        let is_starved = note.delays.get(&Symptom::Cpu).is_some_and(|wait| *wait >= QUEUED);
+        // A shorter wait makes no Store sick, so it must not hide lost packets.
+        let is_starved = note.delays.get(&Symptom::Cpu) >= Some(&least_delay(Symptom::Cpu));
         (peer.note, peer.heard_at) = (Some(note), now);
         peer.time_answer(sent, now);
         if peer.is_returning && !peer.probation.is_on() {
