@@ -33,7 +33,7 @@
 //! | `schedule` | random rules and weights; checking that the schedulers come to rest |
 //! | [`rows`], [`settled`] | observing replica rows; the state in which a run must end |
 //! | [`planted`] | injecting panics into a node's actors |
-//! | [`run`] | one seed from start to verdict |
+//! | [`run`], `final_checks` | one seed from start to verdict; what it checks once the faults are healed |
 //! | [`campaign`], [`summary`] | running many seeds in child processes; aggregate results |
 //! | [`checkers`] | invariant checks |
 //! | [`log`] | the event log and its hash |
@@ -47,6 +47,7 @@ pub mod disk;
 pub mod env;
 pub mod faults;
 pub mod filters;
+mod final_checks;
 pub mod gate;
 pub mod geo;
 pub mod hand_over;
