@@ -59,7 +59,7 @@ SEARCHES := mutants:: leases::planted::
 FEW_SEEDS := SIM_SEEDS=4 LEASE_SEEDS=200 MODEL_SEEDS=20 RECOVERY_SEEDS=2
 
 .PHONY: help setup run test test-long test-binaries test-sources test-foreground test-background test-unit test-builds test-simulated test-clients test-tidb test-upgrade test-install dist pgo instructions test-ui check fmt fmt-check lint lint-scripts unit integration mutants scenarios scenario \
-	sim sim-one queries placement bench bench-txn bench-quick bench-split bench-tails bench-sick bench-growth bench-idle bench-query bench-watch bench-backup bench-bulk bench-cores bench-nodes bench-sql bench-ticdc bench-tikv-cdc bench-log-backup bench-trace crash replace golden-update deny doctor fuzz supply-chain
+	sim sim-one queries placement bench bench-txn bench-quick bench-split bench-tails bench-sick bench-growth bench-idle bench-query bench-watch bench-backup bench-bulk bench-cores bench-nodes bench-sql bench-statements bench-ticdc bench-tikv-cdc bench-log-backup bench-trace crash replace golden-update deny doctor fuzz supply-chain
 
 help: ## print this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -279,6 +279,10 @@ bench-nodes: ## grow from 3 to 30 nodes under load, kill a zone, and shrink agai
 bench-sql: ## run sysbench, TPC-C and TPC-H through TiDB: ARGS="--tidb BINARY --quick"; ARGS=--help lists the rest
 	$(RELEASE)
 	python3 -B tests/bench/sql.py "$(BENCH_DIR)" --troupe "$(RELEASE_DIR)/troupe" $(ARGS)
+
+bench-statements: ## time large inserts, indexes, scans, updates and deletes through TiDB: ARGS="--tidb BINARY --tikv BINARY --pd BINARY"
+	$(RELEASE)
+	python3 -B tests/bench/statements.py "$(BENCH_DIR)" --troupe "$(RELEASE_DIR)/troupe" $(ARGS)
 
 bench-log-backup: ## restore a second of TPC-C under faults, and measure the log's cost: ARGS="--tidb BINARY --br BINARY --go-tpc BINARY"
 	$(RELEASE)

@@ -21,7 +21,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Generator
 from pathlib import Path
 from typing import Any
 
@@ -347,16 +347,48 @@ def program(name: str) -> str:
     return os.path.abspath(found)
 
 
-def parse_options() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("dir", type=Path, help="where to put the data, and sql.json with the figures of each run")
-    parser.add_argument("workloads", nargs="*", help=f"of {', '.join(WORKLOADS)}; by default, all that can run")
+def add_programs(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--tidb", type=program, required=True, help="tidb-server")
     parser.add_argument("--troupe", type=program, help="the build to measure")
     parser.add_argument("--old", type=program, help="an older Troupe")
     parser.add_argument("--tikv", type=program, help="tikv-server; needs --pd")
     parser.add_argument("--tikv-config", type=Path, help="a file that replaces TiKV's settings")
     parser.add_argument("--pd", type=program, help="pd-server")
+
+
+def check_programs(parser: argparse.ArgumentParser, options: argparse.Namespace, tools: list[str]) -> None:
+    if bool(options.tikv) != bool(options.pd):
+        parser.error("--tikv and --pd need each other")
+    if not (options.troupe or options.old or options.tikv):
+        parser.error("name a contender with --troupe, --old or --tikv")
+    for tool in tools:
+        if not shutil.which(tool):
+            parser.error(f"cannot find the program {tool}")
+
+
+def clusters_in_turn(options: argparse.Namespace) -> Generator[tuple[int, str, Cluster]]:
+    """Yields a fresh cluster with its TiDB for each run of each contender."""
+    contenders: dict[str, Callable[[Cluster], int]] = {}
+    if options.troupe:
+        contenders["Troupe"] = lambda cluster: start_troupe(cluster, options.troupe, options, options.set)
+    if options.old:
+        contenders["older Troupe"] = lambda cluster: start_troupe(cluster, options.old, options, [])
+    if options.tikv:
+        contenders["TiKV and PD"] = lambda cluster: start_tikv(cluster, options)
+    options.dir.mkdir(parents=True, exist_ok=True)
+    for run in range(options.runs):
+        # The order alternates, so that drift in the machine's speed favours nobody.
+        for name in reversed(contenders) if run % 2 else contenders:
+            with Cluster(options.dir, options.nodes, options.cgroup) as cluster:
+                start_tidb(cluster, options.tidb, contenders[name](cluster))
+                yield run + 1, name, cluster
+
+
+def parse_options() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("dir", type=Path, help="where to put the data, and sql.json with the figures of each run")
+    parser.add_argument("workloads", nargs="*", help=f"of {', '.join(WORKLOADS)}; by default, all that can run")
+    add_programs(parser)
     parser.add_argument("--go-tpc", type=program, help="the load generator for tpcc and tpch")
     parser.add_argument("--quick", action="store_true", help="change the defaults to one short run with little data")
     parser.add_argument("--cgroup", type=Path, help="a cgroup in which to limit each node to --memory, including its page cache")
@@ -392,40 +424,23 @@ def parse_options() -> argparse.Namespace:
         parser.error("--queries takes names from q1 to q22, separated by commas")
     if not options.go_tpc and set(options.workloads) - set(SYSBENCH):
         parser.error("tpcc and tpch need --go-tpc")
-    if bool(options.tikv) != bool(options.pd):
-        parser.error("--tikv and --pd need each other")
-    if not (options.troupe or options.old or options.tikv):
-        parser.error("name a contender with --troupe, --old or --tikv")
-    for tool in ["mysql", "sysbench"] if set(options.workloads) & set(SYSBENCH) else ["mysql"]:
-        if not shutil.which(tool):
-            parser.error(f"cannot find the program {tool}")
+    check_programs(parser, options, ["mysql", "sysbench"] if set(options.workloads) & set(SYSBENCH) else ["mysql"])
     return options
 
 
 def main() -> None:
     options = parse_options()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
-    contenders: dict[str, Callable[[Cluster], int]] = {}
-    if options.troupe:
-        contenders["Troupe"] = lambda cluster: start_troupe(cluster, options.troupe, options, options.set)
-    if options.old:
-        contenders["older Troupe"] = lambda cluster: start_troupe(cluster, options.old, options, [])
-    if options.tikv:
-        contenders["TiKV and PD"] = lambda cluster: start_tikv(cluster, options)
-    options.dir.mkdir(parents=True, exist_ok=True)
-    results: dict[str, dict[str, list[Result]]] = {it: {name: [] for name in contenders} for it in options.workloads}
-    for run in range(options.runs):
-        # The order alternates, so that drift in the machine's speed favours nobody.
-        for name in reversed(contenders) if run % 2 else contenders:
-            with Cluster(options.dir, options.nodes, options.cgroup) as cluster:
-                start_tidb(cluster, options.tidb, contenders[name](cluster))
-                for statement in options.sql:
-                    cluster.sql(statement)
-                for workload in options.workloads:
-                    result = measure(Driver(cluster, options), workload)
-                    results[workload][name].append(result)
-                    print(f"run {run + 1}, {name}, {workload}: {result.per_second:,.2f} a second", file=sys.stderr, flush=True)
-                    (options.dir / "sql.json").write_text(json.dumps(results, default=dataclasses.asdict, indent=1))
+    results: dict[str, dict[str, list[Result]]] = {it: {} for it in options.workloads}
+    with contextlib.closing(clusters_in_turn(options)) as clusters:
+        for run, name, cluster in clusters:
+            for statement in options.sql:
+                cluster.sql(statement)
+            for workload in options.workloads:
+                result = measure(Driver(cluster, options), workload)
+                results[workload].setdefault(name, []).append(result)
+                print(f"run {run}, {name}, {workload}: {result.per_second:,.2f} a second", file=sys.stderr, flush=True)
+                (options.dir / "sql.json").write_text(json.dumps(results, default=dataclasses.asdict, indent=1))
     for workload, by_contender in results.items():
         report(workload, by_contender)
 
