@@ -19,9 +19,17 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-import sql
 from changes import head, row
-from sql import Cluster, Driver, Meter, get_json, output_of, program
+from clusters import (
+    HOST,
+    Cluster,
+    get_json,
+    output_of,
+    program,
+    start_tidb,
+    start_troupe,
+)
+from sql import Driver, Meter
 
 PARTS = ["cost", "restore"]
 IMPORTED_ROWS = 20_000
@@ -37,8 +45,8 @@ class Site:
     def __init__(self, cluster: Cluster, options: argparse.Namespace, folder: Path) -> None:
         self.cluster, self.options, self.folder = cluster, options, folder
         self.settings = [f"jobs.directory={folder}", *options.set]
-        self.pd_port = sql.start_troupe(cluster, options.troupe, options, self.settings)
-        sql.start_tidb(cluster, options.tidb, self.pd_port)
+        self.pd_port = start_troupe(cluster, options.troupe, options, self.settings)
+        start_tidb(cluster, options.tidb, self.pd_port)
         cluster.sql("SET GLOBAL tidb_ddl_enable_fast_reorg = ON; SET GLOBAL tidb_enable_dist_task = ON; DROP DATABASE sbtest")
         self.driver = Driver(cluster, options)
 
@@ -58,7 +66,7 @@ class Site:
         return f"local://{self.folder / name}"
 
     def br(self, *arguments: str) -> str:
-        return output_of(self.options.br, *arguments, f"--pd={sql.HOST}:{self.pd_port}", f"--log-file={self.cluster.folder}/br.log")
+        return output_of(self.options.br, *arguments, f"--pd={HOST}:{self.pd_port}", f"--log-file={self.cluster.folder}/br.log")
 
     def checkpoint(self) -> float:
         """Returns the log's checkpoint in Unix seconds."""
@@ -79,7 +87,7 @@ class Site:
 
     def join_node(self) -> None:
         name, http, grpc = f"store-{len(self.nodes()) + 1}", self.cluster.port(), self.cluster.port()
-        flags = [f"--data={name}", "--http", f"{sql.HOST}:{http}", f"--grpc={sql.HOST}:{grpc}", f"--join={sql.HOST}:{self.http_port()}"]
+        flags = [f"--data={name}", "--http", f"{HOST}:{http}", f"--grpc={HOST}:{grpc}", f"--join={HOST}:{self.http_port()}"]
         self.cluster.start(name, self.options.troupe, "start", *flags, *(it for it in self.command_of("store-1") if it.startswith("--set")))
         self.cluster.wait_until("the new node is ready", lambda: get_json(http, "/readyz"))
 
@@ -98,7 +106,7 @@ class Site:
         regions = get_json(self.http_port(), "/v1/regions?limit=1000")["items"]
         for found in (it for it in regions if str(it["id"]) == region and it.get("leader")):
             for target in stores - {it["store"] for it in found["peers"]}:
-                command = [self.options.troupe, f"--url=http://{sql.HOST}:{self.http_port()}", "ctl", "region", "move-peer", region]
+                command = [self.options.troupe, f"--url=http://{HOST}:{self.http_port()}", "ctl", "region", "move-peer", region]
                 command += [f"--from={found['leader']['store']}", f"--to={target}", "--wait=1m"]
                 # The Region may be moving or splitting already.
                 return int(subprocess.run(command, capture_output=True, check=False).returncode == 0)
@@ -171,7 +179,7 @@ def log_under_faults(site: Site) -> tuple[int, dict[str, str]]:
     site.cluster.sql("SET GLOBAL tidb_gc_life_time = '1h'")
     site.start_log("log")
     site.br("backup", "full", f"--storage={site.url('full')}")
-    server = [f"--host={sql.HOST}", f"--port={site.cluster.sql_port}", "--db=tpcc", f"--warehouses={site.options.warehouses}"]
+    server = [f"--host={HOST}", f"--port={site.cluster.sql_port}", "--db=tpcc", f"--warehouses={site.options.warehouses}"]
     site.cluster.start("load", site.options.go_tpc, "tpcc", "run", "--ignore-error", f"--threads={site.options.threads}", *server)
     moment = disturb(site)
     site.wait_for_log(moment + 5)

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Runs statements that touch many rows through TiDB on Troupe and its peers in turn, and prints their time.
 
-The clusters are those of sql.py, except that TiDB builds indexes from files, as it does by default. For that,
+The clusters are those of clusters.py, except that TiDB builds indexes from files, as it does by default. For that,
 a tenth of the data's file system must be free. This needs sysbench and the client of MySQL or MariaDB.
 """
 import argparse
@@ -14,7 +14,8 @@ from collections.abc import Callable
 from pathlib import Path
 
 from changes import head, row
-from sql import Cluster, Driver, Meter, add_programs, check_programs, clusters_in_turn
+from clusters import Cluster, add_programs, check_programs, clusters_in_turn
+from sql import Driver, Meter
 
 TABLES = [f"sbtest{it}" for it in range(1, 5)]
 # Lets the commits of secondary keys and the flushes end before the next step.

@@ -20,8 +20,9 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from changes import head, row
+from clusters import HOST, Cluster, accepts, get_json, output_of, program
 from log_backup import Site, say
-from sql import HOST, Cluster, Meter, accepts, get_json, output_of, program
+from sql import Meter
 
 CATCH_UP_SECONDS = 1800
 STALL_SECONDS = 30

@@ -13,8 +13,7 @@ import time
 from pathlib import Path
 from typing import Any
 
-from log_backup import say
-from sql import (
+from clusters import (
     HOST,
     TIDB_PORT_OFFSET,
     Cluster,
@@ -23,6 +22,7 @@ from sql import (
     program,
     start_troupe,
 )
+from log_backup import say
 
 KEYS = 20_000
 LOAD_SECONDS = 5
