@@ -74,9 +74,10 @@ fn main() -> Result<(), Box<dyn Error>> {
 
 /// Compiles Troupe's own C++, apart from RocksDB so that a change to it takes only seconds.
 fn compile_extensions(sources: &Path) -> Result<(), Box<dyn Error>> {
-    const FILES: [&str; 3] = [
+    const FILES: [&str; 4] = [
         "src/engine/rocks/blobs/blob_files.cc",
         "src/engine/rocks/encrypted/file_system.cc",
+        "src/engine/rocks/gaps/partitioner.cc",
         "src/engine/rocks/times/table_filter.cc",
     ];
     for file in FILES.into_iter().chain(["src/engine/rocks/binding.h"]) {

@@ -382,6 +382,9 @@ pub trait KvEngine: Send + Sync + 'static {
         false
     }
 
+    /// Announces a file with the rows of `range`, so that the engine can leave room for those that follow it.
+    fn expect_file(&self, _cf: Cf, _range: &KeyRange) {}
+
     /// Does the slow part of ingesting a file, which changes no row. Blocks while the disk is full.
     ///
     /// # Errors

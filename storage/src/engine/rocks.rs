@@ -50,6 +50,8 @@ mod debt;
 mod dropped;
 mod encrypted;
 mod files;
+#[cfg(not(foreign_rocksdb))]
+mod gaps;
 mod ingest;
 mod layout;
 mod options;
@@ -374,6 +376,11 @@ impl KvEngine for RocksEngine {
         let mut rows = self.db.raw_iterator_cf_opt(self.cf(cf), options);
         rows.seek(&range.start);
         rows.valid()
+    }
+
+    #[cfg(not(foreign_rocksdb))]
+    fn expect_file(&self, cf: Cf, range: &KeyRange) {
+        gaps::keep_around(&self.db, cf, range);
     }
 
     fn stage_file(&self, cf: Cf, content: Bytes) -> Result<StagedFile, StorageError> {

@@ -33,6 +33,8 @@ pub struct FaultyEngine {
     /// The number of snapshots taken.
     pub snapshots: AtomicU32,
     freed: Mutex<Vec<KeyRange>>,
+    /// The files that were announced.
+    pub expected: Mutex<Vec<(Cf, KeyRange)>>,
     /// Written at the start of the next export, after its view was taken.
     pub during_export: Mutex<Option<WriteBatch>>,
     /// Makes every range appear larger than any disk.
@@ -58,6 +60,7 @@ impl FaultyEngine {
             space_checks: AtomicU32::new(0),
             snapshots: AtomicU32::new(0),
             freed: Mutex::default(),
+            expected: Mutex::default(),
             during_export: Mutex::default(),
             is_huge: AtomicBool::new(false),
         }
@@ -158,6 +161,10 @@ impl KvEngine for FaultyEngine {
     fn replace_range(&self, range: &KeyRange, files: &[ExportedFile]) -> Result<(), StorageError> {
         self.step()?;
         self.inner.replace_range(range, files)
+    }
+
+    fn expect_file(&self, cf: Cf, range: &KeyRange) {
+        self.expected.lock().unwrap().push((cf, range.clone()));
     }
 
     /// Mimics RocksDB: deletes the rows, flushes (which may hit a full disk), then removes files.

@@ -161,6 +161,8 @@ impl RocksOptions {
         options.set_max_bytes_for_level_base(self.level_base_bytes());
         // The default of 25 files exceeds the space that `stalls` keeps free for a compaction.
         options.set_max_compaction_bytes(LEVEL_BASE_BYTES);
+        #[cfg(not(foreign_rocksdb))]
+        super::gaps::configure(&mut options, cf);
         if cf == Cf::Default {
             super::blobs::configure(&mut options, cache);
         }

@@ -8,6 +8,8 @@ use troupe_types::{LogIndex, RegionId, Term, codec};
 mod encrypted;
 pub(super) mod filters;
 mod full_disk;
+#[cfg(not(foreign_rocksdb))]
+mod gaps;
 mod sweep;
 #[cfg(not(foreign_rocksdb))]
 mod times;

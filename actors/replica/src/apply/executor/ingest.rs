@@ -57,8 +57,10 @@ pub(super) fn stage(engine: &dyn KvEngine, shared: &ApplyShared, entry: &Entry) 
     }
     *debt += sorted.bytes() as u64;
     drop(debt);
-    let stage =
-        |file: &SortedFile| or_fatal(engine.stage_file(file.cf.into(), file.content.clone()));
+    let stage = |file: &SortedFile| {
+        engine.expect_file(file.cf.into(), &rows);
+        or_fatal(engine.stage_file(file.cf.into(), file.content.clone()))
+    };
     Some(Staged { version: epoch.version, files: sorted.files.iter().map(stage).collect(), sorted })
 }
 

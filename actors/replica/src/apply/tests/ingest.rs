@@ -1,6 +1,7 @@
 //! Entries with sorted files.
 use super::*;
 use crate::region_peer::core::storage::FILES;
+use crate::testing::{FaultyEngine, InjectedFailure};
 use troupe_storage::region_state::may_expire;
 use troupe_types::command::TxnCf;
 use troupe_types::ingest::{SortedFile, SortedFiles};
@@ -42,6 +43,18 @@ fn a_replay_puts_files_above_the_earlier_writes_again() {
     bench.restarted().executor.run(log());
     assert_eq!(bench.engine.get(Cf::Default, b"b").unwrap().unwrap(), "file\0");
     assert_eq!((bench.has("c"), bench.applied(7)), (true, LogIndex(7)));
+}
+
+#[test]
+fn the_engine_learns_where_to_leave_room_for_more_files() {
+    let Bench { engine, log, ranges, poison, shared, .. } = Bench::new();
+    let engine = Arc::new(FaultyEngine::new(engine, u32::MAX, InjectedFailure::PowerCut));
+    let mut executor = Executor::new((engine.clone(), log), ranges, poison, StoreId(1), shared);
+    let (region, generation, committed) = (RegionId(7), Generation(1), LogIndex(0));
+    executor.run(vec![Task::AdoptRegion { region, generation, committed }]);
+    executor.run(vec![task(7, vec![alone(files(6, "b", |_, _| ()))])]);
+    let rows = KeyRange::single(&"b".into()).data_range();
+    assert_eq!(*engine.expected.lock().unwrap(), [(Cf::Default, rows)]);
 }
 
 #[test]
