@@ -97,7 +97,8 @@ fn read(tasks: &Path) -> Threads {
 fn parse(stat: &str) -> Option<(u64, Thread)> {
     let (id, rest) = stat.split_once(" (")?;
     let (name, rest) = rest.rsplit_once(") ")?;
-    let field = |number: usize| rest.split_whitespace().nth(number - 3)?.parse::<i64>().ok();
+    let fields: Vec<&str> = rest.split_ascii_whitespace().collect();
+    let field = |number: usize| fields.get(number - 3)?.parse::<i64>().ok();
     let (user, system, nice, policy) = (field(14)?, field(15)?, field(19)?, field(41)?);
     let is_low = nice > rustix::process::getpriority_process(None).unwrap_or(0).into();
     let thread = Thread {
