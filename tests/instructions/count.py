@@ -10,6 +10,7 @@ import os
 import platform
 import re
 import signal
+import statistics
 import subprocess
 import sys
 import tempfile
@@ -25,8 +26,8 @@ from batch_commands import Stream
 EXPECTED = Path(__file__).with_name("expected.json")
 TOLERANCE = 0.15
 TIME_LIMIT_SECONDS = 900
-# Timers and other background work only add instructions, so the cheapest round counts.
-ROUNDS = 5
+# The second cheapest counts. Many rounds include work that is done every few seconds, and in the cheapest, a timer may be late.
+ROUNDS = 7
 KEYS = 10
 BATCHES, BATCH = 10, 32
 VALUE = b"v" * 256
@@ -54,6 +55,7 @@ class Node:
 
     def __init__(self, description, folder, log):
         self.grpc = description["grpc"]
+        self.idle_rate = None
         self.connection = http.client.HTTPConnection(description["http"].removeprefix("http://"), timeout=90)
         os.kill(description["pid"], signal.SIGKILL)
         wait_for(lambda: not Path(f"/proc/{description['pid']}").exists())
@@ -88,6 +90,7 @@ class Node:
                     return None
             return regions if len(regions) == 3 else None
 
+        self.idle_rate = None
         return wait_for(move_one)
 
     def executed(self):
@@ -96,13 +99,23 @@ class Node:
         status = subprocess.run(command, check=True, capture_output=True, text=True).stdout
         return sum(map(int, re.findall(r"^events-\d+: (\d+)", status, re.MULTILINE)))
 
-    def cost(self, operations, run):
-        """Returns the instructions for each of the `operations` in one call of `run`."""
-        totals = [self.executed()]
+    def rounds(self, run):
+        """Returns the instructions and the seconds of each of several calls of `run`."""
+        totals = [(self.executed(), time.monotonic())]
         for _ in range(ROUNDS):
             run()
-            totals.append(self.executed())
-        return min(after - before for before, after in pairwise(totals)) // operations
+            totals.append((self.executed(), time.monotonic()))
+        return [(after - before, ended - began) for (before, began), (after, ended) in pairwise(totals)]
+
+    def cost(self, operations, run):
+        """Returns the instructions for each of the `operations` in one call of `run`.
+
+        Timers add instructions while time passes, which on a slow machine would be a third of the count.
+        """
+        if self.idle_rate is None:
+            self.idle_rate = statistics.median(count / seconds for count, seconds in self.rounds(lambda: time.sleep(1)))
+        counts = sorted(count - self.idle_rate * seconds for count, seconds in self.rounds(run))
+        return round(counts[1] / operations)
 
 
 def measure(node, cost=Node.cost):

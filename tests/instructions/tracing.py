@@ -20,7 +20,7 @@ PORTS = [24100, 24500]
 
 
 def mean_cost(node, operations, run):
-    """Returns the mean, because the cheapest round would have neither a trace nor a sample for the history."""
+    """Returns the mean, because a cheap round would have neither a trace nor a sample for the history."""
     run()
     before = node.executed()
     for _ in range(ROUNDS):
