@@ -37,13 +37,16 @@ fn a_load_rewrites_the_rows_around_it_once() {
         [|step| step, |step| PIECES - step, |step| step % 3 * PIECES + step / 3];
     for (cf, piece_at) in layout::BULKY.into_iter().flat_map(|cf| orders.map(|it| (cf, it))) {
         let (engine, _dir) = with_one_file(cf);
-        let mut with_old_rows = BTreeSet::new();
+        let (mut with_a, mut with_z) = (BTreeSet::new(), BTreeSet::new());
         for step in 0..PIECES {
             load(&engine, cf, piece_at(step));
             let has_z = |file: &LiveFile| file.end_key.as_deref() == Some(b"z");
-            with_old_rows.extend(files_of(&engine, cf).into_iter().filter(has_z).map(|it| it.name));
+            with_z.extend(files_of(&engine, cf).into_iter().filter(has_z).map(|it| it.name));
+            let has_a = |file: &LiveFile| file.start_key.as_deref() == Some(b"a");
+            with_a.extend(files_of(&engine, cf).into_iter().filter(has_a).map(|it| it.name));
         }
-        assert_eq!(with_old_rows.len(), 2, "{cf:?}: {with_old_rows:?}");
+        assert_eq!(with_z.len(), 2, "{cf:?}: {with_z:?}");
+        assert_eq!(with_a.len(), 2, "{cf:?}: {with_a:?}");
         assert!(files_of(&engine, cf).iter().all(|it| it.level > 0));
         assert_eq!(scan(&*engine.snapshot(), cf, &range("b", "y"), false).len(), PIECES * ROWS);
     }
