@@ -55,6 +55,13 @@ fn the_engine_learns_where_to_leave_room_for_more_files() {
     executor.run(vec![task(7, vec![alone(files(6, "b", |_, _| ()))])]);
     let rows = KeyRange::single(&"b".into()).data_range();
     assert_eq!(*engine.expected.lock().unwrap(), [(Cf::Default, rows)]);
+
+    // Transactional keys are encoded in the engine.
+    executor.run(vec![Task::AdoptRegion { region: RegionId(8), generation, committed }]);
+    executor.run(vec![task(8, vec![alone(files(6, "xkey", |_, _| ()))])]);
+    let span = KeyRange::single(&"xkey".into());
+    assert_ne!(span.data_range(), span);
+    assert_eq!(engine.expected.lock().unwrap()[1..], [(Cf::Default, span.data_range())]);
 }
 
 #[test]
