@@ -24,3 +24,26 @@ fn a_ping_waits_for_a_blocked_actor_thread() {
         ping.await;
     });
 }
+
+/// Returns the scheduling policy of each thread whose name starts with `prefix`.
+fn policies(prefix: &str) -> Vec<i32> {
+    let policy = |task: std::fs::DirEntry| {
+        let stat = std::fs::read_to_string(task.path().join("stat")).ok()?;
+        let (_, fields) = stat.split_once(&format!("({prefix}"))?;
+        fields.split(' ').nth(39)?.parse().ok()
+    };
+    std::fs::read_dir("/proc/self/task").unwrap().flatten().filter_map(policy).collect()
+}
+
+/// A killed process keeps its ports and file locks until each of its threads has had a core.
+#[test]
+fn no_thread_waits_for_jobs_at_idle_priority() {
+    let (worker, (sender, seen)) = (Threads::start("naughty", 2, Priority::Idle), channel());
+    worker.run(Box::new(move || sender.send(policies("naughty")).unwrap()));
+    assert!(seen.recv().unwrap().contains(&libc::SCHED_IDLE));
+    let has_ended = |_| {
+        std::thread::sleep(Duration::from_millis(10));
+        policies("naughty") == [libc::SCHED_OTHER; 2]
+    };
+    assert!((0..6000).any(has_ended), "{:?}", policies("naughty"));
+}

@@ -62,7 +62,10 @@ impl Pool {
         while self.started < self.wanted {
             let (queue, priority) = (self.queue.clone(), self.priority);
             Builder::new().name(format!("{}-{}", self.name, self.started)).spawn(move || {
-                set_priority(priority);
+                if priority != Priority::Normal {
+                    lower_priority();
+                }
+                let run = if priority == Priority::Idle { run_when_idle } else { run };
                 std::iter::from_fn(|| queue.lock().recv().ok()).for_each(run);
             })?;
             self.started += 1;
@@ -107,19 +110,26 @@ pub async fn keep_blocking_thread() {
     }
 }
 
-/// On Linux, these calls affect only the calling thread. If they fail, it keeps its priority.
+/// On Linux, this affects only the calling thread. If it fails, the thread keeps its priority.
+fn lower_priority() {
+    // Relative to the process, because a thread inherits the priority of the one that starts it.
+    let usual = getpriority_process(Some(getpid())).unwrap_or(0);
+    let _ = setpriority_process(None, usual + 10);
+}
+
+/// Runs `job` at idle priority on a thread that ends with it, or here if no thread can start.
+///
+/// A thread cannot leave that priority, and on a busy machine it waits many seconds for a core.
+/// Until it has had one, a process that is killed keeps its ports and its file locks.
 #[allow(unsafe_code, reason = "rustix has no wrapper for sched_setscheduler")]
-fn set_priority(priority: Priority) {
-    match priority {
-        Priority::Normal => {}
-        // Relative to the process, because a thread inherits the priority of the one that starts it.
-        Priority::Low => {
-            let usual = getpriority_process(Some(getpid())).unwrap_or(0);
-            let _ = setpriority_process(None, usual + 10);
-        }
-        // SAFETY: all zeros are a valid `sched_param`, and the call only reads it.
-        Priority::Idle => unsafe {
-            libc::sched_setscheduler(0, libc::SCHED_IDLE, &std::mem::zeroed());
-        },
-    }
+fn run_when_idle(job: Job) {
+    let (mut job, name) = (Some(job), std::thread::current().name().unwrap_or_default().to_owned());
+    std::thread::scope(|scope| {
+        let _ = Builder::new().name(name).spawn_scoped(scope, || {
+            // SAFETY: all zeros are a valid `sched_param`, and the call only reads it.
+            unsafe { libc::sched_setscheduler(0, libc::SCHED_IDLE, &std::mem::zeroed()) };
+            job.take().into_iter().for_each(run);
+        });
+    });
+    job.into_iter().for_each(run);
 }
