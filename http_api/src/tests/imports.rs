@@ -7,11 +7,12 @@ use crate::state::HttpState;
 use serde_json::{Value, json};
 use std::io::Write;
 use std::net::{TcpListener, TcpStream};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use troupe_config::Config;
 use troupe_types::RegionError;
+use troupe_types::error::BusyReason;
 use troupe_types::key::txn_key;
 use troupe_types::pd::indexes::{Index, IndexDefinition, IndexState};
 use troupe_types::pd::{PdError, PdRequest};
@@ -163,4 +164,39 @@ async fn an_import_outlasts_a_compaction_that_is_longer_than_its_timeout() {
         assert_eq!(was_used.load(Ordering::Relaxed), is_in_runs);
     });
     futures::future::join_all(imports).await;
+}
+
+#[actix_web::test]
+async fn beside_scarce_memory_an_import_has_one_write_at_a_time() {
+    let (state, fake) = gateway(Config::default());
+    let others = state.admission.memory.share();
+    others.hold(state.parts.config.limits.in_flight_bytes.bytes() / 2);
+    let first_keys = Arc::new(Mutex::new(Vec::new()));
+    let seen = first_keys.clone();
+    // The first writes are repeated, which lets later ones overtake them.
+    *fake.instead_of_txn.lock().unwrap() = Some(Box::new(move |_, command| {
+        let TxnCommand::Prewrite(prewrite) = command else { return None };
+        let mut seen = seen.lock().unwrap();
+        seen.push(prewrite.mutations[0].key.clone());
+        let busy = RegionError::ServerIsBusy { what: BusyReason::Mailbox, backoff_ms: 100 };
+        (seen.len() < 6).then_some(Err(busy))
+    }));
+    let text = lines((0..300).map(|i| format!("a{i:03}")));
+    assert_eq!(import(&state, "kv", &text).await.0["rows"], 300);
+    let first_keys = first_keys.lock().unwrap();
+    assert!(first_keys.len() > 6 && first_keys.is_sorted(), "{first_keys:?}");
+}
+
+/// The rows fit into a share that is never refused, but not with a transaction's overhead.
+#[actix_web::test]
+async fn a_batch_that_has_been_read_needs_no_further_memory() {
+    let (state, _fake) = gateway(Config::default());
+    let others = state.admission.memory.share();
+    others.hold(state.parts.config.limits.in_flight_bytes.bytes());
+    let line = |i| format!("{{\"key\":\"a{i:03}\",\"value\":\"{i:090}\"}}\n");
+    let text = String::from_iter((0..512).map(line));
+    let app = app!(state);
+    let reply = send!(app, request("POST", "/v1/kv/import").set_payload(text));
+    let last = last_line(&reply.body);
+    assert_eq!((&last["done"], &last["rows"]), (&json!(true), &json!(512)), "{last}");
 }

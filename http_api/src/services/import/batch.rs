@@ -8,14 +8,15 @@ use std::time::Duration;
 use troupe_actors::client::kv_service::{CallOptions, KvService, ServiceError};
 use troupe_actors::client::memory::MemoryShare;
 use troupe_types::command::{RawChange, RawChecksum, RawRow};
+use troupe_types::footprint::ITEM_BYTES;
 use troupe_types::key::PREFIX_LEN;
 use troupe_types::txn::session::{OneShot, TxnOp};
-use troupe_types::{Code, UnixMillis};
+use troupe_types::{Code, Footprint, UnixMillis};
 
 const BATCH_ROWS: usize = 512;
 /// A batch is sent once it reaches this size. A command holds 1 MiB, and the margin keeps the last row
 /// from needing one of its own.
-const BATCH_BYTES: usize = (1 << 20) - (64 << 10);
+pub(super) const BATCH_BYTES: usize = (1 << 20) - (64 << 10);
 
 #[derive(Default)]
 pub(super) struct Batch {
@@ -82,6 +83,9 @@ impl Batch {
         space: Space,
         memory: Arc<MemoryShare>,
     ) -> Outcome {
+        // Covers each row's result too. If a write had to ask for more, imports that share the whole
+        // limit would block each other.
+        memory.hold(self.rows.footprint() + self.rows.len() as u64 * ITEM_BYTES);
         let options = &CallOptions { memory, ..call.options() };
         let (service, rows) = (call.service(), self.rows.into_iter());
         let (written, failed) = match space {

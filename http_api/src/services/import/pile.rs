@@ -30,6 +30,8 @@ pub(super) struct Pile {
     file: Option<Arc<SpillFile>>,
     chunks: Vec<Range<u64>>,
     longest_key: usize,
+    /// The most bytes in the key and the value of one row.
+    pub(super) longest_row: usize,
 }
 
 impl Pile {
@@ -42,6 +44,7 @@ impl Pile {
         records.extend_from_slice(&row.key);
         records.extend_from_slice(&row.value);
         self.longest_key = self.longest_key.max(row.key.len());
+        self.longest_row = self.longest_row.max(row.key.len() + row.value.len());
     }
 
     /// Returns the memory that the rows in the buffer take, and that sorting them does.

@@ -5,7 +5,7 @@
 //! a *window*. It usually lasts until the file ends, but is written earlier if the client is slow, or
 //! memory or the disk would not hold more.
 use super::Stopped;
-use super::batch::Batch;
+use super::batch::{BATCH_BYTES, Batch};
 use super::pile::{Merge, Pile};
 use super::resume::{Mark, Point};
 use super::writer::{LINGER, Writer};
@@ -165,24 +165,37 @@ impl Sorter {
 
     /// Ends the window, and hands all its rows to the writer.
     pub(super) async fn flush(&mut self, writer: &mut Writer) -> Result<(), Stopped> {
-        let Some(Window { pile, span, memory, .. }) = self.window.take() else { return Ok(()) };
+        let Some(Window { pile, span, memory: _buffer, .. }) = self.window.take() else {
+            return Ok(());
+        };
         self.order = Order::default();
         writer.start_run().await?;
-        memory.hold(pile.buffered_bytes() + pile.merge_bytes() + STEP_BYTES as u64);
+        let _blocks = writer.beside(self.wait_for(pile.merge_bytes()), span.first_line).await?;
+        let largest_step = (STEP_BYTES + BATCH_BYTES + pile.longest_row) as u64;
         let begin = offload(&self.call, move || pile.merge().map_err(unreadable));
         let mut merge = writer.beside(begin, span.first_line).await?;
         while merge.next_key().is_some() {
+            let unsent = writer.beside(self.wait_for(largest_step), span.first_line).await?;
             let step = offload(&self.call, move || {
                 Ok((next_batches(&mut merge, span).map_err(unreadable)?, merge))
             });
             let batches;
             (batches, merge) = writer.beside(step, span.first_line).await?;
+            unsent.hold(batches.iter().map(|batch| batch.bytes as u64).sum());
             for batch in batches {
+                unsent.hold(unsent.bytes() - batch.bytes as u64);
                 writer.status.borrow_mut().sorting -= batch.rows.len() as u64;
                 writer.push(batch).await?;
             }
         }
         writer.start_run().await
+    }
+
+    /// Returns a share of `bytes`. Rows that come back from the disk wait for memory, as a body does.
+    async fn wait_for(&self, bytes: u64) -> Result<Arc<MemoryShare>, Problem> {
+        let (state, share) = (&self.call.state, self.call.context.memory.sibling());
+        let room = share.wait_for(bytes, &state.parts.env, self.call.deadline()).await;
+        room.map(|()| share).map_err(|_| state.admission.refuse_bytes())
     }
 }
 

@@ -156,14 +156,17 @@ impl Writer {
         Ok(())
     }
 
-    /// Waits until there is capacity for `batches` and none of their keys is in flight.
+    /// Waits until there is capacity for `batches` and none of their keys is in flight. While memory is
+    /// scarce, there is capacity for only one write, so that parallel imports leave some to other requests.
     async fn reserve(&mut self, batches: &[Batch], bytes: u64) -> Result<Slot, Stopped> {
         let rows = batches.iter().flat_map(|batch| &batch.rows);
         let hashes = Vec::from_iter(rows.map(|row| value_hash(&row.key)));
         if hashes.iter().any(|hash| self.keys_in_flight.contains(hash)) {
             self.drain().await?;
         }
-        while (self.in_flight.len() >= IN_FLIGHT || self.bytes_in_flight + bytes > IN_FLIGHT_BYTES)
+        while (self.in_flight.len() >= IN_FLIGHT
+            || self.bytes_in_flight + bytes > IN_FLIGHT_BYTES
+            || !self.has_room())
             && let Some((slot, outcome)) = self.in_flight.next().await
         {
             self.note(&slot, outcome)?;

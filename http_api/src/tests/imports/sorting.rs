@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 use troupe_config::{ByteSize, Config};
 use troupe_types::key::PREFIX_LEN;
 use troupe_types::txn::TxnCommand;
@@ -27,7 +28,7 @@ struct Pieces {
 struct Node {
     state: Arc<HttpState>,
     pieces: Arc<Mutex<Pieces>>,
-    _fake: Arc<Fake>,
+    fake: Arc<Fake>,
 }
 
 impl Node {
@@ -49,7 +50,7 @@ impl Node {
             seen.keys.push(keys);
             None
         }));
-        Self { state, pieces, _fake: fake }
+        Self { state, pieces, fake }
     }
 
     async fn import(&self, space: &str, query: &str, text: &str) -> Value {
@@ -105,6 +106,31 @@ async fn an_unsorted_file_is_ingested_in_pieces_that_do_not_overlap() {
         assert!(pieces.len() > 1 && pieces.concat().is_sorted(), "the pieces overlap");
         assert_eq!(node.state.admission.memory.bytes(), 0);
     }
+}
+
+#[actix_web::test]
+async fn sorted_rows_wait_for_memory() {
+    let folder = tempfile::tempdir().unwrap();
+    let (node, text) = (Node::new(folder.path()), lines(shuffled()));
+    let others = node.state.admission.memory.share();
+    // The first write comes after the whole body has been read.
+    let first = Mutex::new(Some(others.clone()));
+    *node.fake.instead_of_txn.lock().unwrap() = Some(Box::new(move |_, _| {
+        first.lock().unwrap().take().inspect(|others| others.hold(64 << 20));
+        None
+    }));
+    let someone_waits = async {
+        while others.bytes() == 0 || others.try_grow(0) {
+            actix_web::rt::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    let mut import = std::pin::pin!(node.import("kv", "", &text));
+    tokio::select! {
+        last = &mut import => panic!("the import has not waited: {last}"),
+        () = someone_waits => others.hold(0),
+    }
+    assert_eq!(import.await["rows"], ROWS);
+    assert_eq!(node.stored("kv").await, last_lines(&shuffled()));
 }
 
 #[actix_web::test]

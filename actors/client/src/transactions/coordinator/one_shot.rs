@@ -47,6 +47,8 @@ struct Attempt<'a> {
     /// If set, this attempt only records the rejection.
     rejection: Option<&'a SessionError>,
     number: u32,
+    /// See [`Transaction::admitted_bytes`].
+    admitted_bytes: u64,
     caller: &'a Weak<()>,
     /// See [`Transaction::ticket`] and [`Transaction::poll_time`].
     ticket: Option<Timestamp>,
@@ -141,7 +143,7 @@ impl Coordinator {
         place: &mut Option<Place>,
         options: &CallOptions,
     ) -> Result<Outcome, ServiceError> {
-        let began = self.client.now();
+        let (began, admitted_bytes) = (self.client.now(), options.memory.bytes());
         let takes_turns =
             place::takes_turns(&request.settings) && self.client.directory.allows(Feature::Turns);
         let lane = &self.client.lane;
@@ -165,6 +167,7 @@ impl Coordinator {
                 commits,
                 rejection: rejection.as_ref(),
                 number,
+                admitted_bytes,
                 caller,
                 ticket: place.as_ref().map(|place| place.ticket),
                 poll_time: takes_turns.then(|| place::poll_time(request, place.is_some())),
@@ -283,6 +286,7 @@ impl Coordinator {
         txn.caller = Some(attempt.caller.clone());
         (txn.ticket, txn.poll_time) = (attempt.ticket, attempt.poll_time);
         txn.request_bytes = attempt.request.approximate_bytes();
+        txn.admitted_bytes = attempt.admitted_bytes;
         if !attempt.request.is_read_only() {
             txn.homes = self.homes_at(start_ts, options).await?;
         }

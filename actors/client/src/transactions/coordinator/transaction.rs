@@ -41,6 +41,8 @@ pub(crate) struct Transaction {
     pub(crate) share: Option<Arc<MemoryShare>>,
     /// Size of the current request.
     pub(crate) request_bytes: usize,
+    /// The memory that a one-shot request came with. It keeps that, because it might not get it back.
+    pub(crate) admitted_bytes: u64,
     /// For a one-shot transaction, tracks whether the client is still waiting.
     pub(crate) caller: Option<Weak<()>>,
     /// The ticket whose turn this attempt uses.
@@ -94,6 +96,7 @@ impl Transaction {
             size_limit: MAX_BYTES,
             share: None,
             request_bytes: 0,
+            admitted_bytes: 0,
             caller: None,
             ticket: None,
             poll_time: None,
@@ -244,8 +247,9 @@ impl Transaction {
             // Buffered writes share their memory with the request.
             None => self.buffer.bytes().max(self.request_bytes) + self.reads.bytes(),
         };
+        let bytes = self.admitted_bytes.max(bytes as u64 + self.bytes_read);
         self.resize_share()
-            .and_then(|()| options.memory.resize(bytes as u64 + self.bytes_read))
+            .and_then(|()| options.memory.resize(bytes))
             .map_err(|full| ServiceError::new(Code::ServerBusy, full))
     }
 
