@@ -53,7 +53,7 @@ REAL_TIME_TESTS := --test tidy --test command_line --test starts --test rust_cli
 SIMULATED_TESTS := --test simulated --test sim_random
 
 # What `test` leaves to `test-long`: floods, large data, searches for planted bugs, and most random seeds.
-LONG_SCENARIOS := costly-requests floods generated-clients grow-and-shrink kubernetes-changes scale-out
+LONG_SCENARIOS := costly-requests floods generated-clients grow-and-shrink kubernetes-changes reopen scale-out
 SHORT_SCENARIOS := $(filter-out lib $(LONG_SCENARIOS),$(sort $(basename $(notdir $(wildcard scenarios/*.sh)))))
 SEARCHES := mutants:: leases::planted::
 FEW_SEEDS := SIM_SEEDS=4 LEASE_SEEDS=200 MODEL_SEEDS=20 RECOVERY_SEEDS=2
