@@ -24,6 +24,8 @@ pub struct Admission {
     pub memory: Arc<MemoryLimit>,
     refused: AtomicU64,
     pub(crate) waiting: Arc<Waiting>,
+    /// Held by the one import that may begin to merge its sorted rows while memory is scarce.
+    pub(crate) merge_turn: tokio::sync::Mutex<()>,
     /// Limits the concurrency of expensive work, such as encoding a large response.
     pub(crate) offload_permits: Arc<Semaphore>,
 }
@@ -41,6 +43,7 @@ impl Admission {
             memory,
             refused: AtomicU64::new(0),
             waiting,
+            merge_turn: tokio::sync::Mutex::default(),
             offload_permits: Arc::new(Semaphore::new(
                 std::thread::available_parallelism().map_or(1, usize::from),
             )),

@@ -8,7 +8,7 @@ use super::Stopped;
 use super::batch::{BATCH_BYTES, Batch};
 use super::pile::{Merge, Pile};
 use super::resume::{Mark, Point};
-use super::writer::{LINGER, Writer};
+use super::writer::{LINGER, Writer, has_room, room_bytes};
 use crate::error::Problem;
 use crate::gate::answer::offload;
 use crate::gate::call::Call;
@@ -16,6 +16,7 @@ use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::MutexGuard;
 use troupe_actors::client::memory::MemoryShare;
 use troupe_types::command::RawRow;
 use troupe_types::{Code, Key, Moment};
@@ -24,6 +25,8 @@ const MIN_BUFFER_BYTES: u64 = 1 << 20;
 const MAX_BUFFER_BYTES: u64 = 16 << 20;
 /// How much one step of a merge yields.
 const STEP_BYTES: usize = 512 << 10;
+/// How often a merge that waits looks for room.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A client that sends less per second, or falls silent, may be a live stream whose rows are awaited.
 const MIN_RATE: f64 = (256 << 10) as f64;
 const MAX_SILENCE: Duration = Duration::from_secs(5);
@@ -111,9 +114,9 @@ impl Sorter {
         drop(batch);
 
         // The buffer and the merge together leave the writer most of its room.
-        let budget = (writer.room_bytes() / 8).clamp(MIN_BUFFER_BYTES, MAX_BUFFER_BYTES);
+        let budget = (room_bytes(&self.call) / 8).clamp(MIN_BUFFER_BYTES, MAX_BUFFER_BYTES);
         let is_full = window.pile.buffered_bytes()
-            >= if writer.has_room() { budget } else { MIN_BUFFER_BYTES };
+            >= if has_room(&self.call) { budget } else { MIN_BUFFER_BYTES };
         if window.pile.merge_bytes() >= 2 * budget || now.since(window.began) >= MAX_AGE {
             self.flush(writer).await
         } else if is_full {
@@ -165,25 +168,26 @@ impl Sorter {
 
     /// Ends the window, and hands all its rows to the writer.
     pub(super) async fn flush(&mut self, writer: &mut Writer) -> Result<(), Stopped> {
-        let Some(Window { pile, span, memory: _buffer, .. }) = self.window.take() else {
-            return Ok(());
-        };
+        let Some(Window { pile, span, memory, .. }) = self.window.take() else { return Ok(()) };
         self.order = Order::default();
         writer.start_run().await?;
-        let _blocks = writer.beside(self.wait_for(pile.merge_bytes()), span.first_line).await?;
-        let largest_step = (STEP_BYTES + BATCH_BYTES + pile.longest_row) as u64;
+        // Rows that come back from the disk have no charge yet, and a step may end with the longest.
+        let (_turn, step_bytes) = if pile.merge_bytes() > 0 {
+            let turn = writer.beside(self.room_or_turn(), span.first_line).await?;
+            (turn, STEP_BYTES + BATCH_BYTES + pile.longest_row)
+        } else {
+            (None, STEP_BYTES)
+        };
+        memory.hold(pile.buffered_bytes() + pile.merge_bytes() + step_bytes as u64);
         let begin = offload(&self.call, move || pile.merge().map_err(unreadable));
         let mut merge = writer.beside(begin, span.first_line).await?;
         while merge.next_key().is_some() {
-            let unsent = writer.beside(self.wait_for(largest_step), span.first_line).await?;
             let step = offload(&self.call, move || {
                 Ok((next_batches(&mut merge, span).map_err(unreadable)?, merge))
             });
             let batches;
             (batches, merge) = writer.beside(step, span.first_line).await?;
-            unsent.hold(batches.iter().map(|batch| batch.bytes as u64).sum());
             for batch in batches {
-                unsent.hold(unsent.bytes() - batch.bytes as u64);
                 writer.status.borrow_mut().sorting -= batch.rows.len() as u64;
                 writer.push(batch).await?;
             }
@@ -191,11 +195,16 @@ impl Sorter {
         writer.start_run().await
     }
 
-    /// Returns a share of `bytes`. Rows that come back from the disk wait for memory, as a body does.
-    async fn wait_for(&self, bytes: u64) -> Result<Arc<MemoryShare>, Problem> {
-        let (state, share) = (&self.call.state, self.call.context.memory.sibling());
-        let room = share.wait_for(bytes, &state.parts.env, self.call.deadline()).await;
-        room.map(|()| share).map_err(|_| state.admission.refuse_bytes())
+    /// Waits until a merge may begin. One that has begun never waits for memory, and one may always run,
+    /// so the merges cannot block each other.
+    async fn room_or_turn(&self) -> Result<Option<MutexGuard<'_, ()>>, Problem> {
+        while !has_room(&self.call) {
+            if let Ok(turn) = self.call.state.admission.merge_turn.try_lock() {
+                return Ok(Some(turn));
+            }
+            self.call.state.parts.env.spawner.sleep(POLL_INTERVAL).await;
+        }
+        Ok(None)
     }
 }
 

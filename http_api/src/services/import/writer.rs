@@ -33,6 +33,17 @@ const UNSUITABLE_BYTES: u64 = 16 * RUN_BYTES;
 /// How long batches wait for a slow client to fill their run.
 pub(super) const LINGER: Duration = Duration::from_secs(1);
 
+/// Runs and sorting only save time, so they stay well away from the amounts of memory at which
+/// requests are refused. For a user with limits, that is a quarter of the node's.
+pub(super) fn room_bytes(call: &Call) -> u64 {
+    let is_limited = matches!(call.caller(), Caller::User(it) if it.is_limited());
+    call.state.parts.config.limits.in_flight_bytes.bytes() / if is_limited { 8 } else { 2 }
+}
+
+pub(super) fn has_room(call: &Call) -> bool {
+    call.service().memory().bytes() < room_bytes(call)
+}
+
 /// Batches that wait to become a run.
 struct Gathered {
     batches: Vec<Batch>,
@@ -101,7 +112,7 @@ impl Writer {
         memory.hold(batch.bytes as u64);
         let (before, bytes) = (self.received, batch.rows.footprint());
         self.received += bytes;
-        if before < self.gather_from || !self.call.service().can_ingest() || !self.has_room() {
+        if before < self.gather_from || !self.call.service().can_ingest() || !has_room(&self.call) {
             self.start_run().await?;
             return self.start_batch(batch, memory, before >= LARGE_BYTES).await;
         }
@@ -114,17 +125,6 @@ impl Writer {
         gathered.memory.hold(gathered.memory.bytes() + bytes);
         gathered.batches.push(batch);
         Ok(())
-    }
-
-    /// Runs and sorting only save time, so they stay well away from the amounts of memory at which
-    /// requests are refused. For a user with limits, that is a quarter of the node's.
-    pub(super) fn room_bytes(&self) -> u64 {
-        let is_limited = matches!(self.call.caller(), Caller::User(it) if it.is_limited());
-        self.call.state.parts.config.limits.in_flight_bytes.bytes() / if is_limited { 8 } else { 2 }
-    }
-
-    pub(super) fn has_room(&self) -> bool {
-        self.call.service().memory().bytes() < self.room_bytes()
     }
 
     async fn start_batch(
@@ -166,7 +166,7 @@ impl Writer {
         }
         while (self.in_flight.len() >= IN_FLIGHT
             || self.bytes_in_flight + bytes > IN_FLIGHT_BYTES
-            || !self.has_room())
+            || !has_room(&self.call))
             && let Some((slot, outcome)) = self.in_flight.next().await
         {
             self.note(&slot, outcome)?;

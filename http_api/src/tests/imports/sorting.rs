@@ -6,8 +6,8 @@ use crate::tests::streams::last_line;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 use troupe_config::{ByteSize, Config};
 use troupe_types::key::PREFIX_LEN;
 use troupe_types::txn::TxnCommand;
@@ -109,28 +109,31 @@ async fn an_unsorted_file_is_ingested_in_pieces_that_do_not_overlap() {
 }
 
 #[actix_web::test]
-async fn sorted_rows_wait_for_memory() {
+async fn merges_take_turns_while_memory_is_scarce_and_then_need_no_more() {
     let folder = tempfile::tempdir().unwrap();
-    let (node, text) = (Node::new(folder.path()), lines(shuffled()));
+    let (node, text) = (Node::new(folder.path()), lines(shuffled().into_iter().take(400)));
     let others = node.state.admission.memory.share();
-    // The first write comes after the whole body has been read.
-    let first = Mutex::new(Some(others.clone()));
-    *node.fake.instead_of_txn.lock().unwrap() = Some(Box::new(move |_, _| {
-        first.lock().unwrap().take().inspect(|others| others.hold(64 << 20));
+    others.hold(32 << 20);
+    let prefixes = Arc::new(Mutex::new(Vec::new()));
+    let seen = prefixes.clone();
+    *node.fake.instead_of_txn.lock().unwrap() = Some(Box::new(move |_, command| {
+        let TxnCommand::Prewrite(prewrite) = command else { return None };
+        let (mut seen, prefix) = (seen.lock().unwrap(), prewrite.mutations[0].key[PREFIX_LEN]);
+        if seen.last() != Some(&prefix) {
+            seen.push(prefix);
+        }
+        // By now, both bodies have been read.
+        if seen.len() == 2 {
+            others.hold(64 << 20);
+        }
         None
     }));
-    let someone_waits = async {
-        while others.bytes() == 0 || others.try_grow(0) {
-            actix_web::rt::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
-    let mut import = std::pin::pin!(node.import("kv", "", &text));
-    tokio::select! {
-        last = &mut import => panic!("the import has not waited: {last}"),
-        () = someone_waits => others.hold(0),
+    node.fake.takes.store(20, Ordering::Relaxed);
+    let imports = ["&prefix=a", "&prefix=b"].map(|prefix| node.import("kv", prefix, &text));
+    for last in futures::future::join_all(imports).await {
+        assert_eq!((&last["done"], &last["rows"]), (&json!(true), &json!(400)), "{last}");
     }
-    assert_eq!(import.await["rows"], ROWS);
-    assert_eq!(node.stored("kv").await, last_lines(&shuffled()));
+    assert_eq!(prefixes.lock().unwrap().len(), 2);
 }
 
 #[actix_web::test]
