@@ -27,6 +27,7 @@ start() {
         disown
     done
     wait_ready 90 1 2 3
+    [ "$(echo node-*/encryption-keys)" = "node-1/encryption-keys node-2/encryption-keys" ] || fail "the wrong nodes are encrypted"
 }
 crash() {
     local pid
